@@ -64,11 +64,18 @@ class ProcessServices:
     stop = mask = unmask = start
 
 
+class WrapperServices(ProcessServices):
+    """A service whose main process is not mysqld itself, but a wrapper such as mysqld_safe."""
+
+    def main_pid(self, unit: Unit, *, timeout: float) -> int | None:
+        return os.getpid() if self._member.server.is_running else None
+
+
 class Defender:
     """The fencing of one member, prepared as in a controller."""
 
-    def __init__(self, member: MySQLMember) -> None:
-        self.services = ProcessServices(member)
+    def __init__(self, member: MySQLMember, services: type[ProcessServices] = ProcessServices) -> None:
+        self.services = services(member)
         endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(member.server.socket))
         self.escalation = FencingEscalation(endpoint=endpoint, services=self.services)
         self.escalation.prepare()
@@ -163,19 +170,11 @@ def test_a_frozen_server_is_killed_without_a_service_manager(mysqld_factory: MyS
 def test_a_server_below_a_wrapper_is_killed_by_the_service_manager(mysqld_factory: MySQLFactory) -> None:
     """It ends all processes of its unit, for example those of mysqld_safe."""
     (db1,) = start_members(mysqld_factory, "db1")
-
-    class Wrapped(ProcessServices):
-        def main_pid(self, unit: Unit, *, timeout: float) -> int | None:
-            return os.getpid() if self._member.server.is_running else None
-
-    services = Wrapped(db1)
-    endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(db1.server.socket))
-    escalation = FencingEscalation(endpoint=endpoint, services=services)
-    escalation.prepare()
+    defender = Defender(db1, WrapperServices)
     db1.server.freeze()
-    fenced = escalation.run()
+    fenced = defender.run()
     assert (fenced.fenced, fenced.killed) == (True, True), fenced
-    assert services.signals == [signal.SIGKILL]
+    assert defender.services.signals == [signal.SIGKILL]
 
 
 @pytest.mark.usefixtures("patient")
@@ -230,9 +229,12 @@ def test_a_server_that_restarted_meanwhile_is_not_killed(mysqld_factory: MySQLFa
     assert not escalation.is_writable(if_silent=True)
 
 
-def test_a_server_whose_socket_is_gone_still_serves_others(mysqld_factory: MySQLFactory) -> None:
+@pytest.mark.parametrize("services", [ProcessServices, WrapperServices])
+def test_a_server_whose_socket_is_gone_still_serves_others(
+    mysqld_factory: MySQLFactory, services: type[ProcessServices]
+) -> None:
     (db1,) = start_members(mysqld_factory, "db1")
-    defender = Defender(db1)
+    defender = Defender(db1, services)
     with db1.root() as root:
         db1.server.socket.unlink()
         root.execute("KILL %s", (defender.escalation.session,))
@@ -244,9 +246,12 @@ def test_a_server_whose_socket_is_gone_still_serves_others(mysqld_factory: MySQL
     assert not db1.server.is_running
 
 
-def test_a_server_that_does_not_run_needs_no_fencing(mysqld_factory: MySQLFactory) -> None:
+@pytest.mark.parametrize("services", [ProcessServices, WrapperServices])
+def test_a_server_that_does_not_run_needs_no_fencing(
+    mysqld_factory: MySQLFactory, services: type[ProcessServices]
+) -> None:
     (db1,) = start_members(mysqld_factory, "db1")
-    defender = Defender(db1)
+    defender = Defender(db1, services)
     db1.server.kill()
     assert not defender.escalation.is_writable(if_silent=True)
     assert defender.run().fenced
