@@ -7,6 +7,7 @@ import msgspec
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.refusal import Reason, Refusal
 
 UP_STATES = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.JOINING, MySQLState.FENCED})
 
@@ -71,6 +72,15 @@ class ClusterView(msgspec.Struct, frozen=True):
         report = self.report(state, member)
         mysql = report.mysql if report else None
         return report if mysql and mysql.state in UP_STATES and not mysql.disk_stalled else None
+
+    def why_not_up(self, state: ClusterState, member: str) -> Refusal:
+        """Say why the member is unusable: its controller, its mysqld or its disk. Call it only if `up` returns None."""
+        report = self.report(state, member)
+        if report is None:
+            return Refusal(Reason.NOT_REPORTING, f"{member}'s controller does not report", member)
+        hangs = report.mysql is not None and report.mysql.state is MySQLState.UNRESPONSIVE
+        text = disk_stall(report) or f"mysqld of {member} {'does not answer' if hangs else 'is down'}"
+        return Refusal(Reason.MYSQLD_DOWN, text, member)
 
     def silent(self, state: ClusterState, member: str) -> bool:
         """Whether the member has sent no report for the whole silence deadline."""

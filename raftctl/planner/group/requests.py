@@ -58,11 +58,9 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
     """Return why `member` cannot become the primary now, None if it can."""
     if member not in state.sync_set:
         return Refusal(Reason.NOT_IN_SYNC_SET, f"{member} is not in the group", member)
-    report = view.report(state, member)
+    report = view.up(state, member)
     if report is None:
-        return Refusal(Reason.NOT_REPORTING, f"{member}'s controller does not report", member)
-    if view.up(state, member) is None:
-        return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {member} is down", member)
+        return view.why_not_up(state, member)
     if report.damage:
         return Refusal(Reason.DAMAGED_DATA, f"InnoDB of {member} reports damaged data: {report.damage}", member)
     if report.mysql is None or report.mysql.state is not MySQLState.REPLICA:

@@ -145,9 +145,7 @@ def _outside(state: ClusterState, view: ClusterView, member: str) -> Refusal:
         return Refusal(
             Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set: it may lack acknowledged writes", member
         )
-    if view.report(state, member) is None:
-        return Refusal(Reason.NOT_REPORTING, f"{member}'s controller does not report", member)
-    return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {member} is down", member)
+    return view.why_not_up(state, member)
 
 
 def _after(state: ClusterState, chosen: Promote) -> tuple[str, ...]:

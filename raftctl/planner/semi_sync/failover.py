@@ -447,10 +447,8 @@ def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberRe
     for m in state.sync_set:
         if m in fenced:
             continue
-        if view.report(state, m) is None:
-            refusals.append(Refusal(Reason.NOT_REPORTING, f"{m}'s controller does not report", m))
-        elif view.up(state, m) is None:
-            refusals.append(Refusal(Reason.MYSQLD_DOWN, f"mysqld of {m} is down", m))
+        if view.up(state, m) is None:
+            refusals.append(view.why_not_up(state, m))
         else:
             refusals.append(Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m))
     return refusals

@@ -103,11 +103,9 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
         return Refusal(
             Reason.LOCKED_OUT, f"{member} cannot acknowledge writes: its replication account is locked", member
         )
-    report = view.report(state, member)
+    report = view.up(state, member)
     if report is None:
-        return Refusal(Reason.NOT_REPORTING, f"{member}'s controller does not report", member)
-    if view.up(state, member) is None:
-        return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {member} is down", member)
+        return view.why_not_up(state, member)
     if report.errant:
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
     if said := report.damage:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
+from raftctl.cluster.facts import MySQLFacts, MySQLState
 from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
@@ -151,3 +152,17 @@ def test_every_reason_is_tested() -> None:
     # raised by Raft, by the leader that a member asks, and by the engine `group`
     others = {Reason.RAFT_REFUSED, Reason.NOT_PRIMARY, Reason.NOT_SUPPORTED}
     assert tested == set(Reason) - others
+
+
+@pytest.mark.parametrize(
+    ("mysql", "words"),
+    [
+        (MySQLFacts(MySQLState.DOWN), "is down"),
+        (MySQLFacts(MySQLState.UNRESPONSIVE), "does not answer"),
+        (MySQLFacts(MySQLState.REPLICA, disk_waits_seconds=9.0), "has completed no write"),
+        (MySQLFacts(MySQLState.REPLICA, disk_waits_seconds=9.0, disk_full="/data"), "has been full"),
+    ],
+)
+def test_a_refusal_says_what_is_wrong_with_mysqld(mysql: MySQLFacts, words: str) -> None:
+    report = msgspec.structs.replace(a_report("db2", state=STEADY), mysql=mysql)
+    assert words in str(ask(view=a_view(STEADY, reports=[report])))
