@@ -26,12 +26,12 @@ STOP_SECONDS: Final = 15.0
 
 
 class PreflightError(RefusedError):
-    """A host failed the checks. Nothing was changed."""
+    """A host failed the checks, so raftctl did not set up any host."""
 
     def __init__(self, findings: list[Finding]) -> None:
         failed = failures(findings)
         more = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
-        what = f"{failed[0].host} failed the checks, nothing was changed: {failed[0].what}{more}"
+        what = f"{failed[0].host} failed the checks, so no host was set up: {failed[0].what}{more}"
         super().__init__(what, reason="preflight", hint=failed[0].fix)
         self.findings = findings
 

@@ -265,7 +265,7 @@ def test_an_unfit_host_is_named_and_nothing_is_changed(untouched: Sandbox) -> No
     untouched.host("db3").services.kill(Unit.MYSQLD, timeout=30)
     with pytest.raises(PreflightError) as caught:
         run(untouched)
-    assert "db3 failed the checks, nothing was changed" in str(caught.value)
+    assert "db3 failed the checks, so no host was set up" in str(caught.value)
     assert {f.host for f in caught.value.findings if f.severity == "fail"} == {"db3"}
     assert list(untouched.directory.glob("*/controller.yaml")) == []
     untouched.start("db3", Target.MYSQLD)

@@ -40,7 +40,7 @@ def test_failed_checks_are_listed_and_nothing_changes(inventory: Path, flags: li
     assert [line for line in lines if line.startswith("fail: db1: mysql: ")]
     assert [line for line in lines if line.startswith("fail: db2: services: the host's supervisor does not answer")]
     assert [line for line in lines if line.startswith("fail: db3: host: 127.0.0.1: no SSH connection")]
-    assert any(line.startswith("error: db1 failed the checks, nothing was changed: ") for line in lines)
+    assert any(line.startswith("error: db1 failed the checks, so no host was set up: ") for line in lines)
     assert "waiting for mysqld" not in done.stderr
     assert done.stdout == ""
     assert not (inventory.parent / "1").exists()
