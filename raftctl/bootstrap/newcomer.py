@@ -18,6 +18,7 @@ from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.bootstrap.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.bootstrap.set_up import PreflightError, set_up, stop_units, units_of
+from raftctl.bootstrap.waiting import poll
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
@@ -34,6 +35,7 @@ from raftctl.mysql.replication import stop_replica
 from raftctl.planner.engines import rules_for
 
 _FILES_SECONDS: Final = 30.0
+_REPORT_SECONDS: Final = 3.0  # time for several reports of the primary
 
 
 class Newcomer:
@@ -71,13 +73,15 @@ class Newcomer:
                 continue
             raise RefusedError(f"{self.host.name} has the same {what} as {name}", reason="identity", hint=fix)
 
-    def require_no_foreign_data(self, ours: GTIDSet) -> None:
+    def require_no_foreign_data(self, read_ours: Callable[[], GTIDSet]) -> None:
         """Refuse a host that has data which the cluster lacks. Raises RefusedError.
 
-        `ours`: the cluster's GTIDs. The caller must read them after creating this object, which reads the host's GTIDs.
-        Otherwise a host that already replicates from the cluster could seem to be ahead."""
+        `read_ours` returns the primary's GTIDs from its last report. That report can be half a second old, so a host
+        that already replicates can seem to be ahead. Therefore this function waits briefly for newer reports."""
         mysql = self.found.mysql
-        if mysql is not None and (what := foreign_data(mysql, ours)):
+        if mysql is None:
+            return
+        if what := poll(lambda: foreign_data(mysql, read_ours()) or None, timeout=_REPORT_SECONDS):
             name = self.host.name
             raise RefusedError(
                 f"{name} has data that the cluster lacks, and adding {name} would delete it: {what}",

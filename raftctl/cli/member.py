@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from raftctl.bootstrap.newcomer import Newcomer
     from raftctl.cli.cluster import Cluster
     from raftctl.cluster.facts import MemberFacts
+    from raftctl.cluster.gtid import GTIDSet
     from raftctl.cluster.observation import MySQLObservation
     from raftctl.cluster.request_bodies import MemberChange
     from raftctl.cluster.state import ClusterState
@@ -154,18 +155,10 @@ def _look(request: _Request, force_rebuild: str) -> Newcomer:
     """Check the new host. Raises RaftctlError if it is unsuitable or would lose data."""
     from raftctl.bootstrap.newcomer import Newcomer
 
-    name, state = request.name, request.state()
-    newcomer = Newcomer(request.cluster.inventory, name)
-    seen = {other: o for other, o in request.observations().items() if other != name}
-    newcomer.require_own_identity(seen.items())
-    if force_rebuild != name:
-        if state.primary not in seen:
-            raise RefusedError(
-                "cannot compare the host's data with the cluster's: the primary does not answer",
-                reason="no-primary",
-                hint="see `raftctl status`",
-            )
-        newcomer.require_no_foreign_data(seen[state.primary].gtid_executed)
+    newcomer = Newcomer(request.cluster.inventory, request.name)
+    newcomer.require_own_identity(request.observations().items())
+    if force_rebuild != request.name:
+        newcomer.require_no_foreign_data(request.gtids_of_primary)
     return newcomer
 
 
@@ -334,9 +327,19 @@ class _Request:
         check_passwords_in_use(inventory, others, load_secrets(inventory.credentials / "secrets.json"))
 
     def observations(self) -> dict[str, MySQLObservation]:
-        """Return what each controller last observed of its mysqld."""
-        reports = {name: facts.report.mysql for name, facts in self._facts().items()}
+        """Return the last known state of each other member's mysqld."""
+        reports = {name: facts.report.mysql for name, facts in self._facts().items() if name != self.name}
         return {name: mysql.observation for name, mysql in reports.items() if mysql and mysql.observation}
+
+    def gtids_of_primary(self) -> GTIDSet:
+        """Return the primary's GTIDs from its last report. Raises RefusedError if there is none."""
+        if seen := self.observations().get(self.state().primary or ""):
+            return seen.gtid_executed
+        raise RefusedError(
+            "cannot compare the host's data with the cluster's: the primary does not answer",
+            reason="no-primary",
+            hint="see `raftctl status`",
+        )
 
     def show_copy_warnings(self) -> None:
         """Print a warning if a copy of the primary's data would be incomplete."""

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
-from typer.testing import CliRunner
+from typer.testing import CliRunner, Result
 
 from raftctl.bootstrap import newcomer
+from raftctl.bootstrap.checks.host_facts import HostFacts, ServerFacts, UserTables
 from raftctl.bootstrap.credentials.files import exclusive
 from raftctl.cli import member
 from raftctl.cli.main import app
+from raftctl.errors import RefusedError
+from tests.support.bootstrap_builders import a_mysql_facts
 from tests.support.fake_controllers import FakeCluster, Reply
-from tests.support.member_facts import healthy, replace
+from tests.support.member_facts import gtids, healthy, primary_mysqld, replace
 
 PLAN = ["db3 leaves the sync set", "db3's data is replaced"]
 
@@ -88,6 +91,37 @@ def test_other_commands_work_while_a_new_member_copies_the_data(orders, monkeypa
     arguments = ["-i", str(orders.inventory), "member", "add", "db3", "--force-rebuild", "db3"]
     done = CliRunner().invoke(app, arguments)
     assert (done.exit_code, waited) == (0, [True]), done
+
+
+def add_a_host(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch, mysql: ServerFacts) -> Result:
+    """Try `member add` for a host with this server. The primary first reports 100 transactions, and later 110."""
+    answers = {name: replace(one, state=replace(one.state, joining=("db3",))) for name, one in healthy().items()}
+    orders.serve(answers)
+    later = replace(answers["db1"], report=replace(answers["db1"].report, mysql=primary_mysqld(executed=110)))
+    compare = newcomer.foreign_data
+
+    def compare_and_go_on(*arguments: Any) -> str:
+        orders.controllers["db1"].replies["GET /v1/member"] = (200, later)
+        return compare(*arguments)
+
+    monkeypatch.setattr(newcomer, "foreign_data", compare_and_go_on)
+    monkeypatch.setattr(newcomer, "own_files", MagicMock())
+    monkeypatch.setattr(newcomer, "gather_facts", lambda *_: HostFacts(name="db3", mysql=mysql))
+    monkeypatch.setattr(newcomer, "check_cluster", lambda *_: [])
+    monkeypatch.setattr(newcomer, "copy_warnings", lambda *_: [])
+    return CliRunner().invoke(app, ["-i", str(orders.inventory), "member", "add", "db3", "--dry-run"])
+
+
+@pytest.mark.parametrize("data", [{"gtid_executed": gtids(111)}, {"tables": UserTables(2)}])
+def test_a_host_with_data_that_the_cluster_lacks_is_not_added(orders, monkeypatch, data):
+    done = add_a_host(orders, monkeypatch, a_mysql_facts(3, **data))
+    assert isinstance(done.exception, RefusedError), done
+    assert done.exception.reason == "foreign-data"
+
+
+def test_a_replica_that_is_ahead_of_the_primarys_last_report_is_added(orders, monkeypatch):
+    done = add_a_host(orders, monkeypatch, a_mysql_facts(3, gtid_executed=gtids(110)))
+    assert done.exit_code == 0, done
 
 
 def test_a_rebuild_is_watched_to_its_end(ready, raftctl):
