@@ -50,7 +50,7 @@ class Endpoint:
     `password`: if it is a function, each login calls it.
     `tls`: required for TCP. It decides which server gets the password, see `raftctl.mysql.certificates`.
     `dial`: a function that opens `unix_socket` on another host, with a timeout in seconds. May raise HostError.
-    `admin_port`: returns mysqld's admin port on this host, 0 if unknown. Used when `max_connections` is reached.
+    `admin_port`: returns the admin port on which mysqld listens now, or 0. Used when `max_connections` is reached.
     `program`: the client name that mysqld shows for the session, for example `raftctl.mysql.sessions.WATCHER`."""
 
     user: str
@@ -65,6 +65,10 @@ class Endpoint:
 
     def __str__(self) -> str:
         return self.unix_socket or f"{self.host}:{self.port}"
+
+    def listens_on_tcp(self) -> bool:
+        """Whether mysqld listens on its admin port. If so, it serves clients even if its socket file was deleted."""
+        return self.admin_port is not None and self.admin_port() != 0
 
 
 class _Session(pymysql.connections.Connection):

@@ -332,6 +332,18 @@ def test_planned_stop_of_a_replica_changes_no_primary(stage: Stage) -> None:
     stage.verify(writer)
 
 
+def test_a_mysqld_without_its_socket_is_killed_at_a_planned_stop(stage: Stage) -> None:
+    """It still serves clients over TCP, and nobody can ask it whether commits wait. So SIGTERM is not safe."""
+    primary = stage.healthy_primary()
+    replica = next(name for name in stage.sandbox.layout.names if name != primary)
+    count = len(stage.history())
+    Path(stage.own_endpoint(replica).unix_socket).unlink()
+    stage.sandbox.stop(replica, Target.MYSQLD)
+    stage.sandbox.start(replica, Target.MYSQLD)
+    stage.wait_healthy()
+    wait_until(lambda: f"pre-stop of {replica}" in str(stage.history()[count:]), what="the fencing is recorded")
+
+
 def test_planned_stop_while_commits_wait_acknowledges_nothing(stage: Stage) -> None:
     """No member can take over, so the waiting client gets an error.
 

@@ -115,7 +115,7 @@ class _PlannedStop:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
                 return observe(conn).has_no_client_waiting
         except ServerGone:
-            return True
+            return not self._endpoint.listens_on_tcp()
         except MySQLError:
             return False
 

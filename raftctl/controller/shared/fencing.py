@@ -72,7 +72,6 @@ class FencingEscalation:
         self._services = services
         self._conn: Connection | None = None
         self._process: HeldProcess | None = None
-        self._is_main = False  # whether `_process` is the service's main process, and not the child of a wrapper
         self.executor = ThreadPoolExecutor(1, thread_name_prefix="fencing")
 
     def prepare(self) -> None:
@@ -82,11 +81,15 @@ class FencingEscalation:
         except MySQLError:
             self._conn = None
             return
-        if self._present_process() is None or not self._is_main:
-            with contextlib.suppress(OSError):
-                if pid := self._open.server_pid():
-                    self._process = HeldProcess(pid)
-                    self._is_main = pid == self._pid()
+        if self._present_process() is None:
+            self._hold()
+
+    def _hold(self) -> None:
+        """Open a pidfd for mysqld, unless the service's main process is a wrapper such as mysqld_safe."""
+        with contextlib.suppress(OSError):
+            pid = self._open.server_pid()
+            if pid is not None and pid == self._pid():
+                self._process = HeldProcess(pid)
 
     @property
     def session(self) -> int | None:
@@ -102,15 +105,14 @@ class FencingEscalation:
             self._connect()
             return not steps.is_read_only(self._open, timeout=QUERY_SECONDS)
         except ServerGone:
-            return if_silent and self._present_process() is not None
+            return if_silent and (self._present_process() is not None or self._endpoint.listens_on_tcp())
         except MySQLError:
             return if_silent
 
     def run(self) -> Fenced:
         """Make mysqld read-only. Kill it if that fails or a commit does not end."""
         outcomes: list[FencingStep] = []
-        # A wrapper such as mysqld_safe would restart mysqld without the pre-start check. So kill the whole service.
-        process = self._present_process() if self._is_main else None
+        process = self._present_process()
         pid = self._pid() if process is None else process.pid
         if self._gently(outcomes):
             return Fenced(fenced=True, killed=False, steps=tuple(outcomes))

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import time
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
+from raftctl.controller.shared import admin_port
 from raftctl.controller.shared.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import Unit
@@ -76,7 +79,12 @@ class Defender:
 
     def __init__(self, member: MySQLMember, services: type[ProcessServices] = ProcessServices) -> None:
         self.services = services(member)
-        endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(member.server.socket))
+        server = member.server
+        (server.socket.parent / admin_port.FILES).write_text(
+            json.dumps({"admin_port": server.admin_port, "owner": server.socket.stat().st_uid})
+        )
+        port = partial(admin_port.remembered, server.socket.parent)
+        endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(server.socket), admin_port=port)
         self.escalation = FencingEscalation(endpoint=endpoint, services=self.services)
         self.escalation.prepare()
 
