@@ -1,14 +1,13 @@
-"""Accept TCP connections, and protect the controller from floods of them.
+"""Accept TCP connections, and protect the controller from connection floods.
 
-Anybody can connect to a controller's ports. The same event loop also sends Raft's heartbeats and renews the primary's
-lease. So each port may use only a limited number of file descriptors and a limited share of the loop's time:
+Anybody can connect, but a flood must not delay Raft's heartbeats. So each port has these limits:
 
-- At most PLACES connections are open. If one more arrives, the host with the most connections loses its oldest.
-  For a host that has shown a certificate, the first PLACES_RESERVED connections are not counted.
-- One machine can use all addresses of an IPv6 network. So the limit first picks the busiest network, then a host in it.
-- The kernel keeps a new connection until the client sends data. So silent clients cost this process no time.
+- At most PLACES connections are open. To make room, the listener closes an old connection.
+  It picks the busiest network, then the busiest host there: one machine can use many IPv6 addresses.
+  This choice ignores a few connections of each host that has shown a certificate.
+- The kernel keeps a new connection until the client sends data. So silent clients cost no CPU time.
 - TLS handshakes start one at a time, PACE_SECONDS apart. Networks and hosts take turns.
-- A connection is closed if its handshake takes longer than OPEN_SECONDS.
+- The listener closes a connection if its handshake takes longer than OPEN_SECONDS.
 - If the process runs out of file descriptors or memory, it accepts no connections for a short time."""
 
 from __future__ import annotations
@@ -171,7 +170,7 @@ class Listener:
     def _look(self, incoming: Incoming) -> None:
         """Queue the connection for a handshake once the client has sent something.
 
-        Despite TCP_DEFER_ACCEPT, the kernel delivers silent connections after a while, or if it has too many."""
+        Even with TCP_DEFER_ACCEPT, a connection can arrive without data: after a timeout, or when many are waiting."""
         self._loop.remove_reader(incoming)
         try:
             incoming.spoke = bool(incoming.recv(1, socket.MSG_PEEK))
@@ -188,9 +187,7 @@ class Listener:
             self._begin_next()
 
     def _begin_next(self) -> None:
-        """Start the oldest waiting handshake of the host whose turn it is.
-
-        The host then goes to the end of its network's queue, and the network to the end of the queue of networks."""
+        """Start the next TLS handshake: round-robin by client subnet, then by host."""
         self._pace = None
         while self._turns and self._pace is None:
             place = next(iter(self._turns))

@@ -54,7 +54,7 @@ def derive_password(key: Secret, user: str, uid: str = "") -> Secret:
 
 
 def fingerprint(secrets_file: bytes) -> str:
-    """Return a hash to compare files of secrets without showing them.
+    """Return a hash to compare secrets files without showing their content.
 
-    The hash does not help to guess passwords: the key in every file has 256 random bits."""
+    Nobody can guess passwords from the hash, because each file also contains a random 256-bit key."""
     return hashlib.sha256(b"raftctl secrets\0" + secrets_file).hexdigest()[:32]

@@ -108,7 +108,7 @@ def authorities(context: ssl.SSLContext) -> tuple[str, ...]:
 
 
 def authorities_expire(context: ssl.SSLContext) -> float | None:
-    """Return when the last trusted CA expires, as Unix time; None if there is none."""
+    """Return the latest expiry time (Unix time) of the trusted CAs, or None if there is no CA."""
     return max((ssl.cert_time_to_seconds(str(ca["notAfter"])) for ca in context.get_ca_certs()), default=None)
 
 

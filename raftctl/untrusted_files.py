@@ -26,7 +26,7 @@ _KINDS: Final = {
 
 
 class UnexpectedFile(OSError):
-    """A file is not what was expected: for example a link, or another user's."""
+    """A file is not what was expected. For example, it is a link or belongs to another user."""
 
     def __init__(self, path: Path, found: str) -> None:
         super().__init__(errno.EINVAL, found, str(path))
@@ -55,7 +55,7 @@ def opened(path: Path, *, owner: int | None, write: bool = False) -> Iterator[in
 
 
 def read(path: Path, *, owner: int | None, limit: int) -> bytes:
-    """Return a small file. Raises OSError, also if it is longer than `limit` bytes."""
+    """Return the file's content. Raises OSError if it is unreadable or over `limit` bytes."""
     with opened(path, owner=owner) as descriptor, open(descriptor, "rb", closefd=False) as file:
         data = file.read(limit + 1)
     if len(data) > limit:

@@ -1,1 +1,1 @@
-"""Set up hosts with MySQL as a cluster, and maintain them."""
+"""Set up a cluster on MySQL hosts, and maintain these hosts."""

@@ -48,7 +48,7 @@ class ExistingGroup(msgspec.Struct, frozen=True):
 
 
 def find_group(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerFacts]) -> ExistingGroup | None:
-    """Return the group that the servers are in, None if there is none. Pure.
+    """Return the group that the servers are in, None if there is none. Does no I/O.
 
     Raises RefusedError with a GroupRefusal if the group cannot be adopted."""
     inside = {name: server.group for name, server in servers.items() if server.group is not None}

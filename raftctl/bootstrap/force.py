@@ -3,8 +3,8 @@
 The command stops the survivors' controllers and changes their Raft logs on disk (rule R10). It also raises the
 cluster's *incarnation* number. Controllers with different numbers do not work together. The command can be repeated.
 
-A host that was just replaced under the same name has a new replication password. Survivors may not know this password
-yet. Then the host cannot replicate until the operator runs `raftctl member rebuild`."""
+Known limit: if a member has just moved to a new host, the survivors may not know its new replication password.
+That member then cannot replicate until the operator runs `raftctl member rebuild`."""
 
 from __future__ import annotations
 
@@ -195,7 +195,7 @@ def force(
             if rules_for(cluster.engine).is_mysql_group:
                 _end_old_group([cluster.host(name) for name in (*plan.replicas, plan.target)])
             donor, command = _choose_donor(survivors, plan, by=by)
-            progress(f"{donor.name} has the longest log and continues alone in incarnation {command.incarnation}")
+            progress(f"{donor.name} has the longest log: the cluster continues from this Raft log")
             changing, stopped = stopped, []
             _change_logs(donor, [host for host in changing if host is not donor], command)
         finally:
@@ -207,13 +207,12 @@ def force(
 def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     """Refuse if the old primary came back after planning: its new writes could be lost.
 
-    The caller must first stop the survivors' controllers, so that they cannot renew the old primary's permission to
-    write. Only the excluded members could still renew it, and only if they are a majority.
+    The caller must first stop the survivors' controllers, so that they cannot renew the old primary's
+    permission to write. Only the excluded members could still renew it, and only if they are a majority.
 
-    The old primary may also have come back, committed writes and failed again. So, with semi-sync, stop the receiver
-    threads of the surviving replicas. Then check that the new primary has every write that they have acknowledged.
-
-    Raises RefusedError, MySQLError."""
+    The old primary may also have come back, committed writes and failed again. So, with semi-sync, this
+    function stops the receiver threads of the surviving replicas. It then checks that the new primary has
+    every write that these replicas have acknowledged. Raises RefusedError, MySQLError."""
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
     if refusals := judge_again(rules, cluster.members(), _ask_all(cluster, secrets), plan):
         raise _came_back("; ".join(refusal.text for refusal in refusals), refusals[0].reason)
@@ -241,7 +240,7 @@ def _came_back(why: str, reason: ForceReason) -> RefusedError:
 def _end_old_group(members: Sequence[InventoryHost]) -> None:
     """End the old Group Replication group by killing the mysqld of each member.
 
-    The servers restart outside any group. Put the new primary last in `members`. It starts a new group later."""
+    After the restart, no server is in a group. The new primary must be the last host in `members`."""
     # STOP GROUP_REPLICATION would take a minute, and group_replication_force_members would keep the old group name.
     for host in members:
         services_of(host).kill(Unit.MYSQLD, timeout=CALL_SECONDS)
@@ -250,7 +249,7 @@ def _end_old_group(members: Sequence[InventoryHost]) -> None:
 def _choose_donor(
     survivors: Sequence[InventoryHost], plan: ForcePlan, *, by: str
 ) -> tuple[InventoryHost, ForceMembers]:
-    """Return the survivor with the newest Raft log, and the entry to append. Changes nothing."""
+    """Return the surviving host with the newest Raft log, and a ForceMembers entry for that log."""
     ends = {host.name: _decode_end(run_on_host(host, "log-end")) for host in survivors}
     name, number = choose_log_donor(ends, target=plan.target, incarnation=plan.incarnation)
     donor = next(host for host in survivors if host.name == name)
@@ -271,8 +270,8 @@ def _choose_donor(
 def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command: ForceMembers) -> None:
     """Append `command` to the Raft log of `donor`, and empty the logs of the other hosts.
 
-    The caller must have stopped the controllers of all these hosts. This function starts them again, except where it
-    fails to empty the log. A controller with its old log could keep the old cluster running and so lose writes."""
+    The caller must first stop all their controllers. This function starts them again. If a log cannot be emptied,
+    that controller stays stopped. With its old log, it could keep the old cluster running, and writes could be lost."""
     stopped = [host.name for host in others]
 
     def join(host: InventoryHost) -> None:
@@ -280,14 +279,14 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
         _start_controller(host)
         stopped.remove(host.name)
 
-    hint = f"run the same command again. If {donor.name} is lost for good, see docs/majority-lost.md "
+    hint = f"run the same command again. If {donor.name} is permanently lost, see docs/majority-lost.md "
     hint += "(A host fails while the command runs)"
     try:
         # The donor goes first, so that one full log remains after any failure.
         answer = run_on_host(donor, "become-sole-voter", data=to_json(command))
         end = _decode_end(answer)  # an earlier attempt may have begun this log
         _start_controller(donor)
-        hint = "`raftctl status` shows if the others continue. Repair these hosts, then run the same command again"
+        hint = "repair the failed hosts, then run the same command again. See `raftctl status` for the other hosts"
         on_all(join, others)
     except (HostError, KeyboardInterrupt) as error:
         with contextlib.suppress(HostError):
@@ -298,10 +297,11 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
 
 
 def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: int) -> tuple[str, int]:
-    """Return the survivor with the newest Raft log, and the cluster's new incarnation number.
+    """Return the survivor with the newest Raft log, and the cluster's new incarnation.
 
-    Each `force-members` needs a new number, normally `incarnation`. Exception: an earlier run used that number, and its
-    log is lost. Then the result is the survivors' highest number plus 1. Raises HostError if all logs are empty."""
+    The incarnation is a number that grows with each `force-members`. Normally, return `incarnation`.
+    If a survivor already has that number or a higher one, but no such survivor has log entries,
+    return the highest number plus 1. Raises HostError if all logs are empty."""
     logs = {name: end for name, end in ends.items() if end.last_index}
     if not logs:
         raise HostError(f"the Raft logs of {', '.join(ends)} are empty: the cluster cannot continue from them")
@@ -350,12 +350,12 @@ def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
         f"stop the controllers of {', '.join(plan.survivors)}",
         *(f"kill the mysqld and the controller of {name}. It returns as a new member" for name in plan.fence),
         *([f"restart the mysqlds of {', '.join(plan.survivors)}: the old MySQL group ends"] * in_group),
-        f"continue the cluster as incarnation {plan.incarnation}, from the newest of their logs",
+        f"continue the cluster from the newest Raft log of the remaining members",
         f"make {plan.target} the primary in epoch {plan.epoch}"
         + (
-            "; it founds a new MySQL group, and accepts writes"
+            "; it starts a new MySQL group and accepts writes"
             if in_group
-            else "; its writes are only there until a replica is back"
+            else "; until a replica is back, new writes exist only on the primary"
         ),
     ]
     if others:
@@ -363,8 +363,8 @@ def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
     away = [name for name in plan.excluded if name not in plan.fence]
     if away:
         lines.append(
-            f"exclude {', '.join(away)}. KEEP THEM OFF UNTIL THEY CAN REACH {plan.survivors[0]}: then they join again "
-            "by themselves. Without this connection, they may continue the old cluster and accept writes"
+            f"exclude {', '.join(away)}. START THEM ONLY WHEN THEIR NETWORK TO {plan.survivors[0]} WORKS. Then they "
+            "join again by themselves. Without this connection, they might continue the old cluster and accept writes"
         )
     return lines
 

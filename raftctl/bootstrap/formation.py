@@ -131,9 +131,10 @@ def _refuse_writes(conn: Connection, name: str, *, timeout: float) -> None:
 def adopt(
     api: ApiClient, cluster: ClusterInventory, group: ExistingGroup, *, endpoint: Endpoint, by: str, timeout: float
 ) -> None:
-    """Commit the first Raft log entry for a running MySQL group, without stopping writes.
+    """Take over a running Group Replication group, without stopping writes.
 
-    `endpoint` is raftctl's account on the group's primary. Raises RefusedError and NoQuorumError."""
+    This commits the first entry of the Raft log. `endpoint` says how to log in to the group's primary.
+    Raises RefusedError and NoQuorumError."""
     with log_in(endpoint) as conn:
         command = _first_entry(cluster, conn, primary=group.primary, by=by)
     command = msgspec.structs.replace(

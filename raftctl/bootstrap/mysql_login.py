@@ -39,7 +39,7 @@ def own_endpoint(host: InventoryHost, secrets: Secrets) -> Endpoint:
 
 
 def admin_endpoint(host: InventoryHost, login: AdminLogin, password: Secret) -> Endpoint:
-    """Return how to log in with the DBA's account, which creates raftctl's own."""
+    """Return how to log in with the DBA's account. raftctl uses it to create its own account."""
     return _endpoint(host, login.user, password)
 
 

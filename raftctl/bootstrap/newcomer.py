@@ -127,7 +127,7 @@ def copy_warnings(cluster: ClusterInventory, donor: str) -> list[Finding]:
 
 
 def foreign_data(mysql: ServerFacts, ours: GTIDSet) -> str:
-    """Describe the server's data that the cluster (GTIDs: `ours`) lacks, "" for none."""
+    """Describe the data that only this server has, or return "". `ours`: the cluster's GTIDs."""
     if mysql.unused:
         return ""
     if extra := mysql.gtid_executed - ours:

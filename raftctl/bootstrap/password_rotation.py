@@ -7,8 +7,8 @@ The steps are ordered so that raftctl and the replicas can always log in:
     3  On one host at a time, write the new passwords to secrets.json. Wait until the host uses them.
     4  Drop the old passwords from every mysqld, and delete secrets-next.json.
 
-Step 3 waits for the controller, the replica and the watchdog. The watchdog stops mysqld's writes if the controller
-fails. Without a valid password, it would have to kill mysqld.
+Step 3 waits for the controller, the replica and the watchdog. The watchdog needs a valid password to make mysqld
+read-only when the controller fails. Without the password, the watchdog would have to kill mysqld.
 
 An interrupted rotation continues when you run it again."""
 
@@ -152,7 +152,7 @@ def uses_old_secrets(facts: MemberFacts, wanted: str) -> str:
     mysql = facts.report.mysql
     channel = mysql.observation.channel if mysql is not None and mysql.observation is not None else None
     if channel is not None and channel.receiver is not ReceiverState.ON:
-        return f"its mysqld does not receive from {facts.state.primary}: {channel.receiver_error or 'still connecting'}"
+        return f"mysqld is not replicating from {facts.state.primary}: {channel.receiver_error or 'still connecting'}"
     return ""
 
 

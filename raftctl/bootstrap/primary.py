@@ -1,7 +1,7 @@
-"""Choose a new cluster's first primary, and the members that copy its data. Pure.
+"""Choose a new cluster's first primary, and the members that copy its data.
 
-The first primary must have every transaction that any member has: a transaction that it lacks would be lost. If two
-members each have transactions that the other lacks, raftctl refuses, because it cannot merge data."""
+The first primary must have all transactions of all members. Otherwise some transactions would be lost.
+If no member has them all, raftctl refuses, because it cannot merge data."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def _check_tables(servers: Mapping[str, ServerFacts]) -> None:
         if server.tables is not None and server.tables.total and not server.gtid_executed:
             raise _refused(
                 PrimaryRefusal.DATA_WITHOUT_GTIDS,
-                f"{name} has {server.tables.total} tables but no GTID: they are older than gtid_mode, or not logged",
+                f"{name} has {server.tables.total} tables but no GTID: gtid_mode or binary logging was off",
                 f"to keep its data, turn on GTIDs and run any write on {name}; otherwise delete the tables",
             )
 
@@ -133,8 +133,8 @@ def _choose_complete(
 ) -> tuple[InventoryHost, str]:
     """Choose the primary from `complete`, the members that have every transaction.
 
-    Prefer the member that accepts writes. All may be read-only after an interrupted bootstrap. Then prefer a member
-    that is not a replica and has GTIDs with its own UUID. Raises RefusedError if several members accept writes."""
+    Prefer the member that accepts writes. Raises RefusedError if several members accept writes.
+    If all members are read-only, prefer one that is not a replica and has GTIDs with its own UUID."""
     if len(complete) == 1:
         has_only_data = sum(bool(servers[host.name].gtid_executed) for host in data) == 1
         return complete[0], "the only member with data" if has_only_data else "it has all transactions of the others"
@@ -158,7 +158,7 @@ def _accepts_writes(server: ServerFacts) -> bool:
 
 
 def _check_writable_source(chosen: str, servers: Mapping[str, ServerFacts]) -> None:
-    """Refuse if `chosen` is a replica and a source still accepts writes, which would be lost."""
+    """Refuse to choose a replica while a non-replica is writable: new writes there would be lost."""
     for name, server in servers.items():
         if servers[chosen].channels and not server.channels and server.gtid_executed and _accepts_writes(server):
             extra = (servers[chosen].gtid_executed - server.gtid_executed).count()

@@ -43,14 +43,14 @@ def plan_certificates(cluster: ClusterInventory, *, authority: bool) -> list[str
     """Return the steps of `rotate_certificates`, one line each."""
     directory = cluster.credentials
     names = ", ".join(host.name for host in cluster.hosts)
-    renewed = [f"create new certificates for {names}", f"create a new operator's certificate in {directory}"]
+    renewed = [f"create new certificates for {names}", f"renew the operator's certificate in {directory}"]
     if not authority and not is_unfinished(directory):
         return renewed
     return [
         f"create a new certificate authority in {directory}; {names} trust it and the old one",
         *renewed,
         "stop trusting the old authority: all certificates that it signed become invalid",
-        f"afterwards, copy {directory}/ca.crt to HAProxy and Prometheus yourself; until then, the old one works there",
+        f"afterwards, copy {directory}/ca.crt to HAProxy and Prometheus yourself; they keep working in the meantime",
     ]
 
 
@@ -70,7 +70,7 @@ def rotate_certificates(
 
 
 def is_unfinished(directory: Path) -> bool:
-    """Whether an earlier replacement of the authority was interrupted."""
+    """Whether a replacement of the certificate authority began and did not finish."""
     certificate = directory / "ca.crt"
     several = certificate.exists() and certificate.read_bytes().count(b"BEGIN CERTIFICATE") > 1
     return several or (directory / f"{_NEXT}.crt").exists()
@@ -88,7 +88,7 @@ class _CertificateRotation:
         self._members = dict(current_state(self._api(), cluster).members)
 
     def renew(self) -> None:
-        """Create new certificates with the same authority."""
+        """Create new certificates, signed by the existing certificate authority."""
         authority = self._read("ca")
         for host in self._cluster.hosts:
             self._give_certificate(host, authority)

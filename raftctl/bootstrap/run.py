@@ -182,7 +182,7 @@ class _Bootstrap:
         self._note([f"certificates renewed in {self._cluster.credentials}: {', '.join(own)}"] if own else [])
         self._note(f"{host.name}: certificate renewed, without a restart" for host in hosts)
         if self._report.dry_run:
-            self._note([f"{self._cluster.name}: then bootstrap looks for other missing parts"])
+            self._note([f"{self._cluster.name}: after the renewal, bootstrap checks what else must be set up"])
             self._is_blocked = True
             return False
         own_files.save(self._cluster.credentials, self._new_files)
@@ -200,10 +200,9 @@ class _Bootstrap:
         return True
 
     def _settled_facts(self) -> tuple[dict[str, HostFacts], list[Finding]]:
-        """Check the hosts, after waiting for any mysqld that is starting or runs a CLONE.
+        """Check the hosts. First wait for any mysqld that is starting or is running a CLONE.
 
-        An interrupted bootstrap can leave such servers. Exception: if another host already fails the checks, do not
-        wait for a mysqld to start."""
+        Does not wait for a starting mysqld if another host has already failed the checks."""
         secrets = self._credentials.secrets
         deadline = time.monotonic() + MYSQLD_START_SECONDS
         while True:
@@ -312,7 +311,7 @@ class _Bootstrap:
         for host in members:  # each needs all accounts before any member uses its own
             formation.create_replication_accounts(own_endpoint(host, secrets), self._cluster, secrets)
         for host in members:
-            self._progress(f"{host.name}: taking over its membership in the group")
+            self._progress(f"{host.name}: preparing Group Replication to be managed by raftctl")
             account = GroupAccount(replication_user(host.name), secrets.password(replication_user(host.name)))
             with log_in(admin_endpoint(host, self._cluster.admin, self._admin_password)) as conn:
                 take_over(conn, account, is_xcom=bool(group.xcom_addresses))

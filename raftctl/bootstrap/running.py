@@ -51,7 +51,7 @@ def current_state(api: ApiClient, cluster: ClusterInventory) -> ClusterState:
 
 
 def configured_members(facts: Iterable[HostFacts]) -> dict[str, Member]:
-    """Return all members that the controllers' configurations name."""
+    """Return all members that are listed in any controller's configuration."""
     return {name: member for found in facts if found.config for name, member in found.config.peers.items()}
 
 
@@ -128,9 +128,10 @@ def check_passwords_in_use(cluster: ClusterInventory, answers: Iterable[MemberFa
 
 
 def _require_ours(cluster: ClusterInventory, used: Mapping[str, str], ours: Secrets) -> None:
-    """Refuse if at least half of the hosts use other passwords, except during a rotation.
+    """Refuse if the passwords on at least half of the hosts differ from `ours`.
 
-    `used`: a hash of each host's passwords. A few hosts may have old passwords, for example after a restore."""
+    `used` has a hash of each host's passwords. A few hosts may have old passwords, for example after a restore.
+    During a password rotation, this function never refuses."""
     others = [name for name, secrets in used.items() if secrets != _fingerprint(ours)]
     if others and 2 * len(others) >= len(used) and not is_replacing_passwords(cluster.credentials):
         raise RefusedError(

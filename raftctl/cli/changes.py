@@ -34,7 +34,7 @@ def say_plan(lines: Sequence[str], output: Output) -> None:
 
 
 def approve(question: str, *, yes: bool, plan: Sequence[str] = (), output: Output = Output.TABLE) -> None:
-    """Show the plan and ask for confirmation. Do nothing if `yes` is true.
+    """Show the plan and ask the user to confirm it. `yes=True` skips both steps.
 
     Raises UsageError if there is no terminal. Raises RaftctlError if the user answers no."""
     if yes:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from raftctl.cli.nagios import CheckResult
 
 CHECKS = "quorum, primary, replication, lag, controllers or all"
-_LAG = "Seconds of replication lag that give"
+_LAG = "Replication lag in seconds that triggers"
 
 
 def unknown(text: str) -> NoReturn:

@@ -75,11 +75,11 @@ class Cluster:
         return build_status(members=members, answers=answers, now_via=via, cluster=self.name)
 
     def overview(self, timeout: float | None = None) -> ClusterStatus:
-        """Let one controller collect the status; call `self.status` if that is incomplete.
+        """Get the cluster's status from one controller. If it is incomplete, call `self.status`.
 
-        This is cheaper than asking each member, because this machine needs only one TLS handshake. There are two
-        drawbacks. A member that only this machine cannot reach goes unnoticed. An attacker who has taken over that
-        controller can hide all problems."""
+        Asking one controller is cheaper than asking each member: it needs only one TLS handshake.
+        But it does not test whether this machine can reach the other members.
+        Also, an attacker who has taken over that controller can hide all problems."""
         if self.via is Via.DIRECT:
             return self.status(timeout)
         for way in self._ways(None):
@@ -152,7 +152,7 @@ class Cluster:
         return last.post(members, path, body, max(MEMBER_SECONDS, deadline - time.monotonic()))
 
     def ask(self, member: Member, timeout: float) -> MemberFacts:
-        """Ask one controller for its facts. Raises CallError."""
+        """Ask one controller for its status (`GET /v1/member`). Raises CallError."""
         return self.api.get(member, "/v1/member", timeout, MemberFacts)
 
     def _ask(self, way: ApiClient, members: Mapping[str, Member], timeout: float) -> dict[str, Answer]:
@@ -168,7 +168,7 @@ class Cluster:
         return answers | self._ask_mysql(members, answers, timeout, known=None if way is self._tunnelled else known)
 
     def _ask_api(self, api: ApiClient, members: Mapping[str, Member], timeout: float) -> dict[str, Answer]:
-        """Ask the controllers of `members`, then those of other members that the answers list.
+        """Ask the controllers of `members`. If the answers name more members, ask those too.
 
         Each of the two rounds may take `timeout` seconds."""
         answers: dict[str, Answer] = {**api.fetch_all(members, "/v1/member", timeout, MemberFacts)}
@@ -234,8 +234,8 @@ def _open(inventory: ClusterInventory, via: Via) -> Cluster:
 def status_of_all(options: Options) -> Callable[[], list[ClusterStatus]]:
     """Return a function that fetches the status of the selected clusters, worst first.
 
-    A cluster that was never bootstrapped gets the status "quorum unknown". Raises UsageError if a cluster's local files
-    are invalid. Exception: if several clusters are selected, that cluster also gets "quorum unknown"."""
+    A cluster gets the status "quorum unknown" if it was never bootstrapped or its local files are invalid.
+    If only one cluster is selected, invalid files raise UsageError instead."""
     found = known_clusters(options)
     tolerated = NoCertificatesError if len(found) == 1 else UsageError
     clusters = [_open_if_possible(one, options, tolerated) for one in found]

@@ -58,7 +58,7 @@ def known_cluster(options: Options) -> ClusterInventory:
 
 
 def managed_cluster(options: Options) -> ClusterInventory:
-    """Return the cluster that a command changes. Raises UsageError without inventory."""
+    """Return the cluster to be changed. Raises UsageError if there is no inventory."""
     found = known_cluster(options)
     require_operator(found)
     return found

@@ -14,13 +14,13 @@ def clusters(ctx: typer.Context) -> list[str]:
 
 
 def members(ctx: typer.Context) -> list[str]:
-    """Return the member names of the selected cluster. Default: of all clusters."""
+    """Return the selected cluster's member names. If no cluster is selected, return all names."""
     known, chosen = _names(ctx), _given(ctx, "cluster")
     return known.get(chosen) or [name for names in known.values() for name in names]
 
 
 def _names(ctx: typer.Context) -> dict[str, list[str]]:
-    """Return member names by cluster; {} on error, as completion must print no errors."""
+    """Return each cluster's member names. Ignore errors: shell completion must not print them."""
     from raftctl.cli.clusters import known_clusters
     from raftctl.cli.options import Options
     from raftctl.errors import RaftctlError

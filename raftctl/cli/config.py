@@ -70,7 +70,7 @@ def show(options: Options) -> None:
         values = {name: _on_members(name, live) for name in names}
         shown = [[Cell("" if i else name), Cell(text)] for name in names for i, text in enumerate(values[name])]
         screen.print(table([Column("GROUP_REPLICATION_..."), Column("IN MYSQLD", wraps=True)], shown, screen.width))
-    line(f"change {state.settings_number} since the cluster was bootstrapped")
+    line(f"number of changes since the cluster was bootstrapped: {state.settings_number}")
 
 
 @app.command("set")

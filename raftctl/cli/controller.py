@@ -46,7 +46,7 @@ Branch = Annotated[str, typer.Argument(metavar="BRANCH")]
 
 @app.command("log-end", hidden=True)
 def log_end(config: Config) -> None:
-    """Print the end of this host's Raft log as JSON. The controller must be stopped."""
+    """Print the last position in this host's Raft log as JSON. The controller must be stopped."""
     from raftctl.cluster.codec import to_json
     from raftctl.controller.shared.forced_log import log_end as end_of
 
@@ -55,7 +55,7 @@ def log_end(config: Config) -> None:
 
 @app.command("log-state", hidden=True)
 def log_state(config: Config) -> None:
-    """Print the cluster state after all entries of this host's Raft log, as JSON."""
+    """Print, as JSON, the cluster state that results from this host's whole Raft log."""
     from raftctl.cluster.codec import to_json
     from raftctl.controller.shared.forced_log import logged_state
 

@@ -24,7 +24,7 @@ Target = Annotated[
     str | None, typer.Option("--to", metavar="NAME", help="The new primary [default: the one with the most data].")
 ]
 Fence = Annotated[
-    bool, typer.Option("--fence", help="If other members still answer, kill their mysqld over SSH instead of refusing.")
+    bool, typer.Option("--fence", help="If a member that you did not name still answers, kill its mysqld over SSH.")
 ]
 Confirm = Annotated[
     str | None,
@@ -88,7 +88,7 @@ def force_members(
             progress=lambda what: progress(what, None),
             timeout=options.timeout or forced.TIMEOUT_SECONDS,
         )
-    text = f"{plan.target} is the primary of {cluster.name} now, in incarnation {plan.incarnation}"
+    text = f"{plan.target} is the primary of {cluster.name} now"
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
     result([text], value, options.output)
 
@@ -127,16 +127,16 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
     from raftctl.planner.forced import ForceReason
 
     first = refusals[0]
-    named = f"These are up: `raftctl force-members {' '.join(up)}`" if up else "None is up"
+    named = f"To use the members that are up, run `raftctl force-members {' '.join(up)}`" if up else "No member is up"
     hints = {
         ForceReason.EXCLUDED_ANSWERS: "it is not lost: repair it. If you cannot, --fence stops its mysqld over SSH",
         ForceReason.SURVIVOR_SILENT: "start its controller and mysqld. If an interrupted `force-members` stopped it, "
         f"run that command again, without `--dry-run`. If it is lost, do not name it. {named}",
         ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",
         ForceReason.UNSOUND_DATA: "name a member with intact data too, or restore a backup: see docs/majority-lost.md",
-        ForceReason.NOT_NEEDED: "`raftctl status` says what they wait for. If an interrupted attempt left other "
-        "controllers stopped, name these members, too. To give up a primary that still works, stop its mysqld, do not "
-        "name it, and add --fence",
+        ForceReason.NOT_NEEDED: "if writes still fail, see `raftctl status`. If an interrupted `force-members` stopped "
+        "other members, name them too. To exclude a primary that still works: stop its mysqld, omit its name, and add "
+        "--fence",
     }
     return RefusedError(
         "; ".join(r.text for r in refusals), reason=first.reason.value, hint=hints.get(first.reason, "")
@@ -144,9 +144,9 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
 
 
 def _require_name(name: str, given: str | None, *, yes: bool) -> None:
-    """Ask for the cluster's name as confirmation: `--yes` is not enough.
+    """Make the user confirm with the cluster's name. `--yes` is not enough.
 
-    Raises UsageError without a terminal, RaftctlError for another name."""
+    Raises UsageError if it cannot ask for the name. Raises RaftctlError if the name is wrong."""
     if given is None:
         if yes or not sys.stdin.isatty():
             raise UsageError(

@@ -22,9 +22,10 @@ FILE: Final = "servers.json"
 
 
 def known_servers(directory: Path, answers: Iterable[object]) -> dict[str, ServerCertificate]:
-    """Return the certificates by member, from the newest of the controllers' answers.
+    """Return the TLS certificate of each member's mysqld.
 
-    Saves the result in `directory`, if possible. If no answer has certificates, returns the last saved result."""
+    `answers` come from the controllers. Use the newest answer, and try to save its certificates in
+    `directory`. If no answer has certificates, return the saved ones."""
     before = _read(directory / FILE)
     told = [answer for answer in answers if isinstance(answer, MemberFacts) and answer.state.certificates]
     if not told:

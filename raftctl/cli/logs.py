@@ -52,7 +52,7 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
     hosts = [cluster.host(name) for name in dict.fromkeys(names)] if names else list(cluster.hosts)
     if isinstance(cluster, OwnCluster):  # without the inventory nobody knows how to log in to the others
         hosts = [host for host in hosts if host.connection is ConnectionType.LOCAL] or hosts
-        typer.echo(f"only the logs of this host, {hosts[0].name}: the other hosts need the inventory", err=True)
+        typer.echo(f"showing only {hosts[0].name}: raftctl needs the inventory to reach other hosts", err=True)
     timeout = options.timeout or READ_SECONDS
     count = last or (200 if since is None else 0)
     found = _read_all(hosts, since=since, last=count, timeout=timeout)
@@ -106,7 +106,7 @@ def _following(hosts: list[InventoryHost], read: list[list[LogLine] | str], time
 
 
 def _emit_each(lines: list[LogLine], output: Output) -> None:
-    """Print each line as its own JSON or YAML document: a followed log never ends."""
+    """Print each line as a separate JSON or YAML document, for `logs --follow`."""
     from raftctl.cli.render import emit
 
     for line in lines:

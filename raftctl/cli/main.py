@@ -1,6 +1,6 @@
 """The commands of `raftctl`.
 
-This file and those of the commands import only typer at the top, so that `raftctl --version` stays fast."""
+To keep `raftctl --version` fast, the command modules import all libraries except typer lazily."""
 
 from __future__ import annotations
 

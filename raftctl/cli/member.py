@@ -201,7 +201,7 @@ def rejoin(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     if not request.approved(f"Rejoin {name} to", request.plan(), dry_run=dry_run, yes=yes):
         return
     request.carry_out(lambda s: name not in s.locked, lambda _: True, REMOVAL_SECONDS)
-    request.report(f"{name} may replicate again: see `raftctl status`")
+    request.report(f"{name} is allowed to replicate again: see `raftctl status`")
 
 
 @app.command()
@@ -442,7 +442,7 @@ def _doing(cluster: Cluster, newest: MemberFacts, name: str) -> str:
         return f"its controller does not answer: {error}"
     if name in newest.raft.learners:
         return note or "receives the log"
-    return note or "joins the sync set"
+    return note or "waits until it is allowed to acknowledge writes"
 
 
 def _retire(cluster: Cluster, name: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""Map the cluster's status to a Nagios state, text and performance data. Pure.
+"""Map the cluster's status to a Nagios state, text and performance data. Does no I/O.
 
 If the quorum is lost or unknown, every kind of check is CRITICAL, because no member's answer can be trusted."""
 
@@ -27,7 +27,7 @@ class Level(enum.IntEnum):
 
 @dataclasses.dataclass(frozen=True)
 class Range:
-    """A Nagios threshold: alert outside `low` to `high`, or within it if `inside` is set."""
+    """A Nagios range. A value outside the range causes an alert; `inside` reverses this."""
 
     text: str
     low: float
@@ -156,7 +156,7 @@ def judge(
     warning: Range = LAG_WARNING,
     critical: Range = LAG_CRITICAL,
 ) -> CheckResult:
-    """Return the result for `topic`. `warning` and `critical`: seconds of lag."""
+    """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
     problems = list(_issues(status, _CODES[topic] | {IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN}))
     if topic in (Topic.ALL, Topic.QUORUM):
         problems += _thin_quorum(status)
@@ -218,7 +218,7 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
         case _:
             return (
                 f"primary {status.primary}, quorum {quorum.reachable}/{quorum.voters}, "
-                f"can lose {status.failures_tolerated}"
+                f"can lose {status.failures_tolerated} of its members"
             )
 
 

@@ -1,6 +1,6 @@
 """The options common to all commands.
 
-They may stand before, within or after the command's name: `raftctl -c orders member -v list -o json`. A command is a
+These options may appear anywhere on the command line: `raftctl -c orders member -v list -o json`. A command is a
 function whose first parameter is an `Options`. `with_options` adds the common flags to it:
 
     @app.command("status")

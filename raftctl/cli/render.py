@@ -47,10 +47,10 @@ class Cell:
 
 
 def console(file: TextIO | None = None, *, wide: bool = False) -> Console:
-    """Return a Rich console on stdout or `file` without markup and highlighting.
+    """Return a Rich console that writes to `file` (default: stdout).
 
-    Control characters are escaped, so that text from a host cannot control the terminal. With `wide`, the width is
-    unlimited. The width of a pipe or file is unlimited too, unless $COLUMNS is set."""
+    Markup and highlighting are off. Control characters are escaped, so text from a host cannot control the
+    terminal. The width is unlimited with `wide`. For a pipe or file it is unlimited unless $COLUMNS is set."""
     from rich.console import Console, ConsoleOptions
     from rich.segment import Segment
 

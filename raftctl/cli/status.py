@@ -69,5 +69,5 @@ def status(
 def _answers(now: ClusterStatus) -> bool:
     """Whether the cluster has a quorum.
 
-    Exception: if raftctl asked no controller, return whether any mysqld answered."""
+    If raftctl did not ask any controller, return True if at least one mysqld answered."""
     return any(row.via for row in now.members) if now.unasked else now.quorum.ok

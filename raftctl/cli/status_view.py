@@ -165,7 +165,7 @@ def summary_text(status: ClusterStatus) -> str:
         f"quorum {_quorum(status)}",
         f"primary {status.primary or 'none'}",
         f"can take {count(status.failures_tolerated, 'failure')}",
-        "transactions at risk unknown"
+        "transactions at risk: unknown"
         if risk.transactions is None
         else f"{count(risk.transactions, 'transaction')} at risk",
     ]
@@ -226,7 +226,7 @@ def _state(row: MemberRow, status: ClusterStatus) -> Cell:
 
 
 def _semi_sync(mysql: MySQLRow, status: ClusterStatus) -> Cell:
-    """Show if semi-sync is on; for the primary, how many replicas acknowledge."""
+    """Return the table cell that shows the member's semi-sync status."""
     if mysql.semi_sync is None:
         return _ABSENT
     if not mysql.semi_sync:

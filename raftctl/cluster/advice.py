@@ -11,7 +11,7 @@ _LOGS: Final = "see `raftctl logs {member}`"
 # "{member}" stands for the member's name. "" if the issue's own text says what to do.
 ADVICE: Final = {
     IssueCode.MEMBER_UNREACHABLE: f"check that its host is up and raftctl-controller.service runs there; {_LOGS}",
-    IssueCode.NO_QUORUM: "start the missing hosts or their controllers. If they are lost for good: "
+    IssueCode.NO_QUORUM: "start the missing hosts or their controllers. If they are permanently lost, see "
     "`raftctl force-members --help`",
     IssueCode.QUORUM_UNKNOWN: "",
     IssueCode.NO_LEADER_CONTACT: "check the network between {member} and the other members",
@@ -20,11 +20,11 @@ ADVICE: Final = {
     IssueCode.LEAVING: "wait, or run `raftctl member rejoin {member}` to keep it",
     IssueCode.NOT_INITIALIZED: "",
     IssueCode.CHANGE_UNDER_WAY: "wait some seconds; `raftctl history` shows the steps",
-    IssueCode.NO_PRIMARY: "wait some seconds. If it stays, start the members that are down: without them, raftctl "
-    "cannot choose a primary",
+    IssueCode.NO_PRIMARY: "wait some seconds. If there is still no primary, start the members that are down: "
+    "without them, raftctl cannot choose a primary",
     IssueCode.PRIMARY_NOT_WRITABLE: "wait: raftctl repairs or replaces it. If it does not, see `raftctl explain`",
     IssueCode.PRIMARY_UNREACHABLE: "check its host. If automatic failover is off, run `raftctl failover`. If "
-    "the host is lost for good: `raftctl force-members --help`",
+    "the host is permanently lost, see `raftctl force-members --help`",
     IssueCode.TWO_WRITABLE: "wait some seconds: only one can commit, and the other becomes read-only. If it does not, "
     "run SET GLOBAL super_read_only = ON there",
     IssueCode.TWO_BRANCHES: "",
@@ -38,7 +38,7 @@ ADVICE: Final = {
     IssueCode.CONNECTIONS_USED_UP: "end idle sessions, or raise max_connections",
     IssueCode.DATA_DAMAGED: "wait: raftctl rebuilds it once another member is the primary. Check the disk and memory "
     "of its host",
-    IssueCode.MYSQLD_UNKNOWN: f"wait some seconds. If it stays, {_LOGS}",
+    IssueCode.MYSQLD_UNKNOWN: f"wait some seconds. If the problem remains, {_LOGS}",
     IssueCode.FENCED: "wait: it returns by itself. If it does not, `raftctl member rejoin {member}` says why",
     IssueCode.JOINING: "wait: it is catching up",
     IssueCode.REBUILDING: "wait until all data is copied",
@@ -48,11 +48,11 @@ ADVICE: Final = {
     IssueCode.NOT_IN_SYNC_SET: "it returns when it has caught up. If it does not, `raftctl member rejoin {member}` "
     "says why",
     IssueCode.NOT_ACKNOWLEDGING: f"wait: its controller corrects this. If it does not, {_LOGS}",
-    IssueCode.ERRANT_TRANSACTIONS: "save what you need of them, then run `raftctl member rebuild {member}`",
+    IssueCode.ERRANT_TRANSACTIONS: "save any data that you need, then run `raftctl member rebuild {member}`",
     IssueCode.HELD_BACK: "remove this cause: the leader then continues by itself",
     IssueCode.CERTIFICATE_EXPIRES: "",
     IssueCode.MYSQLD_CERTIFICATE: "",
-    IssueCode.DURABILITY_LOWERED: "start the missing replicas: the durability then rises by itself",
+    IssueCode.DURABILITY_LOWERED: "start the missing replicas: raftctl then restores the configured durability",
     IssueCode.PAUSED: "run `raftctl resume` when the work is done",
 }
 

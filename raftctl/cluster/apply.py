@@ -73,7 +73,7 @@ def assert_invariants(state: ClusterState, *, before: ClusterState | None = None
         _INVARIANTS[state.engine](state)
     if before is not None and state.incarnation == before.incarnation:
         assert state.epoch - before.epoch in (0, 1), "epochs grow by one"
-        assert before.required_gtids <= state.required_gtids, "the required GTIDs never lose a transaction"
+        assert before.required_gtids <= state.required_gtids, "the set `required_gtids` never shrinks"
 
 
 # --- one handler per command ------------------------------------------------------------------------
@@ -99,8 +99,8 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
 def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState | Rejection:
     """Make `command.target` the primary. Transactions that it lacks are lost.
 
-    Commits then wait for no acknowledgement, because no other member is known to have the target's data. The other data
-    members may not replicate until they have compared their data with the target's. The target gets the role `data`."""
+    Commits then do not wait for replicas, because no other member is known to have the target's data.
+    The other members must compare their data with the target's before they can replicate."""
     if command.incarnation <= state.incarnation:
         return Rejection.STALE
     target = state.members.get(command.target)

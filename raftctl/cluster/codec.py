@@ -46,7 +46,7 @@ def pack(value: object) -> bytes:
 def unpack(data: bytes, kind: type[T] | Any) -> T:
     """Decode MessagePack.
 
-    Raises msgspec.ValidationError (with the path to the fault) or msgspec.DecodeError on bad bytes."""
+    Raises msgspec.DecodeError for invalid data, or msgspec.ValidationError, which names the bad field."""
     value: T = _decode(_decoder(_msgpack_decoders, msgspec.msgpack.Decoder, kind).decode, data)
     return value
 

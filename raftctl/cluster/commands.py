@@ -132,13 +132,14 @@ class Lockout(Decision, frozen=True, kw_only=True, tag="lockout"):
 
 
 class ShrinkSyncSet(Decision, frozen=True, kw_only=True, tag="shrink-sync-set"):
-    """Remove `members` from the sync set, the members that may acknowledge (rule R6).
+    """Remove `members` from the list of replicas that may acknowledge writes (rule R6).
 
-    Two conditions must hold first. The replication accounts of `members` are locked. And `required_acks` other replicas
-    have every write that `members` may have acknowledged. Only the policy `available` may lower `required_acks` here.
+    The replication accounts of `members` must already be locked.
+    At least `required_acks` other replicas must have every write that `members` may have acknowledged.
 
-    Exception: with the policy `strict`, fewer than `required_acks` replicas may remain, and writes wait for more.
-    Then `required_gtids` must be the primary's GTID set. Every later primary must have these transactions."""
+    If too few replicas remain, the durability policy decides. With `available`, this command may lower
+    `required_acks`. With `strict`, commits wait for more replicas. In that case, set `required_gtids` to
+    the primary's GTID set. From then on, only a member with these transactions can become the primary."""
 
     members: tuple[str, ...]
     required_acks: int
@@ -202,7 +203,7 @@ class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
 
 
 class CompleteJoin(Decision, frozen=True, kw_only=True, tag="complete-join"):
-    """Finish adding a member. From now on, a data member counts for `durability`."""
+    """Finish adding a member. If it may become the primary, `durability` can now rely on it."""
 
     member: str
 
@@ -243,7 +244,7 @@ class SetMember(Decision, frozen=True, kw_only=True, tag="set-member"):
 
 
 class CompleteRetirement(Decision, frozen=True, kw_only=True, tag="complete-retirement"):
-    """Change a member's role from `data` to `async`. It must no longer acknowledge writes."""
+    """Change a member's role from `data` to `async`. Rejected if it can still acknowledge."""
 
     member: str
 

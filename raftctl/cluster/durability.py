@@ -25,9 +25,9 @@ def required_acks(settings: Settings, data_members: Collection[str]) -> int:
 
 
 def default_policy(data_members: Collection[str]) -> str:
-    """Return the `durability_policy` to use if none is configured.
+    """Return the default `durability_policy`: `strict`, unless there are two data members.
 
-    With two data members, `strict` would stop all writes as soon as either is lost."""
+    Two data members get `available`, because `strict` would stop all writes if one of them fails."""
     return "available" if len(data_members) == 2 else "strict"
 
 

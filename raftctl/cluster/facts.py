@@ -80,14 +80,14 @@ class MemberReport(msgspec.Struct, frozen=True):
     """A controller's report about its own host.
 
     `version`: the version of the cluster state that the controller acts on.
-    `fenced_epoch`: the number of the primary change for which this member is fenced, 0 if none (rule R3). A fenced
-        replica receives nothing more from the old primary. A fenced old primary is read-only and runs no commit.
+    `fenced_epoch`: each change of primary has a number (epoch). This member is fenced for the change with
+        this number, or the value is 0 (rule R3). A fenced replica receives nothing more from the old
+        primary. A fenced old primary is read-only and has no commit in progress.
     `holds`: the GTIDs that this member has executed or received, read *after* it was fenced.
     `locked` (primary only): the members that cannot acknowledge. The primary has verified this.
-    `source_acks` (primary only): how many acknowledgements a commit waits for, None if that is not certain. The number
-        applies to all commits that are not yet in `mysql.observation`.
-    `killed`: mysqld was still in its MySQL group when it was killed. Otherwise the group may have continued without it.
-    `unanswered_seconds`: how long mysqld has not answered this controller, 0 if nothing was asked.
+    `source_acks` (primary only): how many acknowledgements each new commit waits for, None if unknown.
+    `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
+    `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
     `hears_primary`: this controller receives reports from the primary's controller."""
 
     member: str
@@ -111,7 +111,7 @@ class MemberReport(msgspec.Struct, frozen=True):
 
     @property
     def on_disk(self) -> GTIDSet:
-        """What the member had executed or received at its last observation."""
+        """The transactions that mysqld has executed or received, according to this report."""
         return self.observation.holds if self.observation else GTIDSet()
 
     @property
@@ -133,7 +133,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `state`: the cluster state applied on this member.
     `connected`: the members whose controllers are connected to this controller.
     `quorum_contact_seconds`: time since the leader's last contact with a majority (leader only).
-    `primary_held`: what the primary had on disk in its last report to this member."""
+    `primary_held`: the GTIDs on the primary's disk, according to its last report to this member."""
 
     node: str
     version: str  # of raftctl

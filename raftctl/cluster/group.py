@@ -1,14 +1,14 @@
 """Apply the Raft log's commands in a cluster that uses MySQL Group Replication.
 
-The MySQL group replicates the data and elects its primary. The Raft log decides which members may be in the group.
+The MySQL group replicates the data and elects its primary. The Raft log decides who may be in the group.
 If all members have left the group, the log also decides which member bootstraps a new group.
 
-`state.sync_set` lists the members of the last working group. Any of them may have acknowledged writes.
-`state.locked` lists the data members that must stay out of the group. Their accounts are locked. Without this lock, a
-member that was cut off could mistake the new group for its old one, and acknowledge writes that nobody else has.
-
-Exception: a group that existed before raftctl may use the communication stack XCOM, which ignores accounts.
-So the new group uses the stack MYSQL and other ports. Members of the old group cannot reach these ports."""
+`state.sync_set` lists the members of the last working group. Any of them may hold committed writes.
+`state.locked` lists the members that must stay out of the group. raftctl locks their MySQL accounts.
+Otherwise a member that was cut off could mistake the new group for its old group.
+That member could then acknowledge writes that no other member has.
+A group created without raftctl may use `communication_stack=XCOM`, which ignores account locks.
+So a new group uses `communication_stack=MYSQL`. Its ports differ, so the old group cannot reach it."""
 
 from __future__ import annotations
 
@@ -62,12 +62,11 @@ def _initialize(state: ClusterState, command: c.InitCluster) -> ClusterState | R
 
 
 def assert_invariants(state: ClusterState) -> None:
-    """Check what must hold after every command on a cluster that exists."""
     assert set(state.sync_set) <= set(state.data_members), "only data members are in the group"
-    assert state.primary not in state.locked, "the primary is not locked out"
+    assert state.primary not in state.locked, "the primary's replication account is not locked"
     if state.phase is Phase.STEADY:
-        assert not set(state.sync_set) & set(state.locked), "a working group has no locked member"
-        assert {*state.sync_set, *state.locked} == set(state.data_members), "all others are locked out"
+        assert not set(state.sync_set) & set(state.locked), "no group member has a locked replication account"
+        assert {*state.sync_set, *state.locked} == set(state.data_members), "accounts outside the group are locked"
 
 
 def founds_alone(state: ClusterState) -> bool:
@@ -115,8 +114,8 @@ def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterSta
 def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejection:
     """Let `command.target` bootstrap a new MySQL group.
 
-    All members of the last group must have left it and reported their GTIDs. A majority is not enough: the group may
-    have elected a primary that the Raft log does not know, and only that primary may have the last writes."""
+    All members of the last group must have left it and reported their GTIDs. A majority is not enough: the
+    group might have elected a primary without raftctl's knowledge. The last writes might exist only there."""
     if state.phase is not Phase.FAILOVER:
         return Rejection.WRONG_PHASE
     if command.target not in needed_reporters(state):

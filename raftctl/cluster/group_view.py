@@ -72,8 +72,8 @@ class GroupView(msgspec.Struct, frozen=True):
         """Whether this server sees a majority of the group.
 
         If False, commits hang, although the server still shows ONLINE, PRIMARY and super_read_only = OFF.
-        True does not prove that the server can commit. When the network returns, an expelled server sees all members
-        for some seconds. Only its `view_id` differs from theirs."""
+        True does not prove that the server can commit. After a network failure ends, an expelled server still
+        sees a full group for some seconds. Only its outdated `view_id` shows that it was expelled."""
         if self.state not in (GroupState.ONLINE, GroupState.RECOVERING):
             return False
         return 2 * self.reachable > len(self.members)

@@ -62,11 +62,9 @@ class GTIDSet:
     @classmethod
     @functools.lru_cache(maxsize=16)  # in an idle cluster, all reports and observations repeat the same few sets
     def parse(cls, text: str) -> GTIDSet:
-        """Read MySQL's text form.
+        """Parse a GTID set in MySQL's text format. Raises GTIDSyntaxError.
 
-        Any case, white space and order of intervals is allowed, and an empty text. Raises GTIDSyntaxError, which names
-        the wrong part.
-        """
+        The text may be empty. It may contain upper-case letters, white space and unsorted intervals."""
         return cls(interval for part in text.lower().split(",") for interval in _parse_part(part.strip()))
 
     @classmethod

@@ -31,10 +31,9 @@ def find_issues(
     errors: Mapping[str, str],
     heard: frozenset[str],
 ) -> tuple[Issue, ...]:
-    """Return all issues: critical ones first, then cluster, then members by name.
+    """Return all issues, with the critical issues first.
 
-    `errors`: why the controllers of some members did not answer. `heard`: the members in contact with the leader.
-    """
+    `errors`: why some controllers did not answer. `heard`: the members in contact with the leader."""
     found = [
         *_quorum_issues(rows, quorum, errors, heard),
         *_writable_issues(rows),
@@ -67,7 +66,7 @@ def _quorum_issues(
         yield Issue(IssueCode.NO_QUORUM, None, what)
     for row in rows:
         if row.name in errors:
-            also = "; the leader hears it" if row.name in heard else ""
+            also = "; but it has contact with the leader" if row.name in heard else ""
             yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, f"controller: {errors[row.name]}{also}")
         elif quorum.ok and row.name not in heard:
             yield Issue(IssueCode.NO_LEADER_CONTACT, row.name, "the controller has no contact with the leader")
@@ -81,9 +80,7 @@ def _writable_issues(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
 
 
 def _authority_issue(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
-    """Warn if the certificate authority expires soon.
-
-    One warning is enough: all members trust the same authority, or will after the current rotation."""
+    """Warn once for the whole cluster if the certificate authority expires soon."""
     left = min((row.authority_days_left for row in rows if row.authority_days_left is not None), default=None)
     if left is not None and left < CERTIFICATE_WARNING_DAYS:
         text = f"the certificate authority expires in {left:.0f} days: `raftctl rotate certificates --authority`"
@@ -159,8 +156,8 @@ def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue
     shown = state.certificates.get(row.name) if state else None
     if shown is not None and not shown.authority:
         text = (
-            "replicas cannot verify mysqld's certificate, so they send their passwords unverified: it has expired, or "
-            "ssl_ca lacks its issuer. Renew it and run ALTER INSTANCE RELOAD TLS"
+            "mysqld's certificate has expired, or ssl_ca lacks its issuer. So replicas send their passwords without "
+            "verifying the server. Renew the certificate and run ALTER INSTANCE RELOAD TLS"
         )
         yield Issue(IssueCode.MYSQLD_CERTIFICATE, row.name, text)
     mysql = row.mysql

@@ -1,11 +1,11 @@
 """Apply the membership commands to the cluster state, for `raftctl.cluster.apply`.
 
-There are two member lists. Raft's configuration says who votes. The cluster state has all members and their addresses.
-Separate log entries change the two lists, in this order:
+There are two member lists: Raft's says who votes, and the cluster state's has the addresses. They change in steps:
 
-    add      AddMember -> Raft: learner -> Raft: voter -> CompleteJoin
-    remove   BeginRemoval -> (switchover, stop acknowledging) -> Raft: out -> RemoveMember
-    role     data to async: SetMember -> (stop acknowledging) -> CompleteRetirement; back: SetMember -> CompleteJoin
+    add a member         AddMember -> Raft adds a non-voter -> Raft makes it a voter -> CompleteJoin
+    remove a member      BeginRemoval -> (switchover, stop acknowledging) -> Raft removes it -> RemoveMember
+    set role to `async`  SetMember -> (stop acknowledging) -> CompleteRetirement
+    set role to `data`   SetMember -> CompleteJoin
 
 With this order, the cluster state always has the address of every Raft node. A new leader can continue after any step.
 A name can be reused only after Raft has committed the old member's removal. Otherwise a new host with an empty log
@@ -51,7 +51,7 @@ def _add(state: ClusterState, command: c.AddMember) -> ClusterState | Rejection:
 
 
 def _join_as_data(state: ClusterState, member: Member) -> ClusterState:
-    """Add a joining data member. It may not replicate yet, because its data is unknown."""
+    """Add a member that has MySQL. Block its replication for now, because its data is unknown."""
     return replace(
         state,
         members=state.members | {member.name: member},
@@ -76,8 +76,8 @@ def what_is_wrong(member: Member) -> str:
     Never add an invalid member to the cluster state. A bad address or name would stop all controllers permanently."""
     runs_mysql = member.role is not MemberRole.WITNESS
     if _NAME.fullmatch(member.name) is None or (runs_mysql and len(member.name) > NAME_LENGTH_MAX):
-        most = f"{NAME_LENGTH_MAX} (MySQL accounts contain it)" if runs_mysql else "64"
-        return f"the name {member.name!r} may only contain letters, digits, '-', '_' and '.', at most {most}"
+        most = f"{NAME_LENGTH_MAX} (it is part of a MySQL user name)" if runs_mysql else "64"
+        return f"the name {member.name!r} may only contain letters, digits, '-', '_' and '.'. Maximum length: {most}"
     if runs_mysql != (member.mysql is not None):
         return f"a member with the role {member.role} must have {'an' if runs_mysql else 'no'} address of mysqld"
     for address in sorted(addresses(member)):

@@ -1,4 +1,4 @@
-"""What a controller knows about its mysqld. `raftctl.mysql.observe` reads it."""
+"""Types that describe the state of a mysqld. `raftctl.mysql.observe` collects the data."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TOO_MANY_CONNECTIONS = 1040
 class ReceiverState(enum.StrEnum):
     """State of the replication receiver (IO thread).
 
-    As SERVICE_STATE in performance_schema.replication_connection_status."""
+    The values come from SERVICE_STATE in performance_schema.replication_connection_status."""
 
     ON = "ON"
     CONNECTING = "CONNECTING"
@@ -135,23 +135,23 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     def accepts_writes(self) -> bool:
         """Whether clients can write: read_only and offline_mode are both OFF.
 
-        super_read_only = ON alone does not stop writes. It occurs with read_only = OFF after a start with a persisted
-        `read_only = OFF`, and while the server becomes read-only."""
+        super_read_only = ON does not stop writes while read_only is OFF. mysqld can start in this state after
+        `SET PERSIST read_only = OFF`. It also passes through this state while it becomes read-only."""
         return not (self.read_only or self.offline_mode)
 
     @property
     def is_read_only(self) -> bool:
         """Whether read-only mode is in force.
 
-        `SET GLOBAL super_read_only = ON` waits for running statements, which may still commit. Meanwhile
-        super_read_only reads ON already, but read_only still reads OFF (measured)."""
+        `SET GLOBAL super_read_only = ON` waits for running statements, which may still commit.
+        During that wait, MySQL already shows super_read_only=ON, but still read_only=OFF (measured)."""
         return self.read_only and self.super_read_only
 
     @property
     def is_quiet(self) -> bool:
         """Whether mysqld is read-only and no commit is in progress.
 
-        True alone does not prove that no more commits follow. For that, the action StopWriting must also succeed."""
+        More commits can still follow, unless the action StopWriting has also succeeded."""
         return self.is_read_only and self.semi_sync.wait_sessions == 0 and not self.gtid_owned
 
     @property

@@ -1,8 +1,8 @@
 """Apply the commands that change the primary or the semi-sync configuration.
 
-A new primary must have every acknowledged write (rule R6). `required_gtids` lists the older writes. Each newer write is
-on at least as many replicas as must acknowledge a commit. Example: if 2 of 4 replicas must acknowledge, then any 3
-replicas together have all newer writes (`ClusterState.fence_quorum`)."""
+A new primary must have every acknowledged write (rule R6). The state lists the older writes in
+`required_gtids`. Each newer write is on at least `required_acks` replicas. Example: if 2 of 4 replicas
+must acknowledge, then any 3 replicas together have all newer writes (`ClusterState.fence_quorum`)."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ def _initialize(state: ClusterState, command: c.InitCluster) -> ClusterState | R
 
 
 def assert_invariants(state: ClusterState) -> None:
-    """Check what must hold after every command on a cluster that exists."""
-    assert set(state.sync_set) <= set(state.data_members), "S contains only data members"
-    assert (state.primary or state.previous_primary) in state.sync_set, "the primary is a member of S"
-    assert state.primary not in state.locked, "the primary is not locked out"
+    """Check the invariants of a semi-synchronous cluster. Runs after every command."""
+    assert set(state.sync_set) <= set(state.data_members), "`sync_set` contains only data members"
+    assert (state.primary or state.previous_primary) in state.sync_set, "the primary is in `sync_set`"
+    assert state.primary not in state.locked, "the primary's replication account is not locked"
     assert all(m in state.sync_set and gtids <= state.required_gtids for m, gtids in state.held.items()), "members of S"
-    assert 0 <= state.required_acks <= state.source_acks, "the primary waits for at least k acknowledgements"
-    assert bool(state.early) == (state.phase is Phase.PREPARING), "replicas follow another member only in a switchover"
+    assert 0 <= state.required_acks <= state.source_acks, "the primary waits for the required acknowledgements"
+    assert bool(state.early) == (state.phase is Phase.PREPARING), "only a switchover moves replicas before promotion"
     if state.settings.durability_policy == "available":
-        assert state.source_acks < len(state.sync_set), "S can always give the required acknowledgements"
+        assert state.source_acks < len(state.sync_set), "the primary waits for no more replicas than `sync_set` has"
 
 
 def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterState | Rejection:
@@ -119,9 +119,9 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
 
 
 def _allows(settings: Settings, acks: int, size: int) -> bool:
-    """Whether commits may require `acks` acknowledgements. `size`: replicas plus primary.
+    """Whether a commit may wait for `acks` replicas. `size` counts the replicas and the primary.
 
-    There must be at least `acks` replicas, except with the policy `strict`: then writes wait until replicas return."""
+    The policy `strict` allows `acks` to exceed the number of replicas. Other policies do not."""
     return acks >= 0 and (acks < size or settings.durability_policy == "strict")
 
 

@@ -32,15 +32,14 @@ class Engine(enum.StrEnum):
 
 
 class Phase(enum.StrEnum):
-    """The stage of a change of primary.
+    """The stage of a change of primary. Each arrow is a command that changes the phase.
 
-    UNINITIALIZED --InitCluster--> PROMOTING
+    UNINITIALIZED --InitCluster--> PROMOTING --CompletePromotion--> STEADY
     STEADY --BeginSwitchover--> SWITCHOVER --Promote or AbortSwitchover--> PROMOTING
-    STEADY --BeginSwitchover--> PREPARING --StopWrites--> SWITCHOVER, or --AbortSwitchover--> STEADY
+    STEADY --BeginSwitchover--> PREPARING --StopWrites--> SWITCHOVER
+    PREPARING --AbortSwitchover--> STEADY
     STEADY, PREPARING, SWITCHOVER, PROMOTING --BeginFailover--> FAILOVER --Promote--> PROMOTING
-    STEADY, SWITCHOVER, FAILOVER --FollowGroup--> STEADY (engine `group`)
-    PROMOTING --CompletePromotion--> STEADY
-    """
+    STEADY, SWITCHOVER, FAILOVER --FollowGroup--> STEADY (only with Group Replication)"""
 
     UNINITIALIZED = "uninitialized"
     STEADY = "steady"
@@ -103,7 +102,7 @@ class Settings(msgspec.Struct, frozen=True):
 
     @property
     def silence_deadline(self) -> float:
-        """After how many seconds without a report the leader considers a host lost."""
+        """The leader considers a host lost if the host sends no report for this many seconds."""
         return 2 * self.election_timeout
 
     @property
@@ -113,9 +112,9 @@ class Settings(msgspec.Struct, frozen=True):
 
     @property
     def deaf_seconds(self) -> float:
-        """The heartbeat age at which a replica no longer counts as hearing the primary.
+        """A replica has lost contact if the primary sends nothing for this many seconds.
 
-        MySQL sends 20 heartbeats per second."""
+        An idle primary sends 20 heartbeats per second."""
         return min(1.25, max(0.15, self.election_timeout / 2))
 
 
@@ -190,7 +189,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     def accounts(self) -> int:
         """A number that changes whenever the replication accounts need an update.
 
-        Adding or removing a member changes it. `force-members` changes it too, because it may undo such a step."""
+        The number changes when a member is added or removed, and with `force-members`, which can undo either."""
         return self.member_changes + self.incarnation - 1
 
     @property
@@ -214,7 +213,7 @@ class ClusterState(msgspec.Struct, frozen=True):
         return self.settings.failover_automatic and self.paused is None
 
     def is_short_of_replicas(self) -> bool:
-        """Whether fewer replicas may acknowledge than a commit needs. A promotion can cause this."""
+        """Whether too few replicas are allowed to acknowledge commits. A promotion can cause this."""
         return len(self.sync_set) - 1 < self.required_acks
 
     @property
@@ -232,17 +231,17 @@ class ClusterState(msgspec.Struct, frozen=True):
         return self.incarnation > 1 or self.is_async
 
     def lost_data(self, member: str, holds: GTIDSet) -> bool:
-        """Whether `member` has lost transactions that it had when it began to acknowledge.
+        """Whether `member` has lost data, possibly including writes that it acknowledged.
 
-        `holds`: the member's current GTIDs. If True, the member may also have lost writes that it acknowledged."""
+        `holds` is its current GTID set. This set is compared with GTIDs that the cluster recorded earlier."""
         required = self.required_gtids
         return not self.held.get(member, GTIDSet()) <= holds or (bool(required) and not required & holds)
 
     def fence_quorum(self) -> int:
-        """Return how many acknowledging replicas a failover must cut off from the old primary.
+        """Return the number of replicas that a failover must cut off from the old primary.
 
-        The old primary then cannot get enough acknowledgements (rule R3). Exception: with `durability: async`, no
-        number is safe. The result is then a majority of the data members, or 1 if there is only one replica."""
+        The old primary then cannot get enough acknowledgements (rule R3). But `durability: async` needs no
+        acknowledgements. The result is then a majority of the data members, or 1 if there is only one replica."""
         if self.is_async:
             data = len(self.lasting_data_members)
             return min(data // 2 + 1, max(data - 1, 1))

@@ -132,8 +132,8 @@ def _two_branches(evidence: Evidence) -> tuple[Issue, ...]:
         return ()
     sides = "; ".join(f"{', '.join(names)} in branch {branch}" for branch, names in branches.items())
     text = (
-        f"the membership was forced more than once (incarnation {evidence.state.incarnation}): {sides}. Each side may "
-        "accept writes. Keep one side: raftctl force-members NAME... --fence, with the names of its members"
+        f"separate runs of `force-members` have split the cluster: {sides}. Each side might accept writes. "
+        "Choose one side, and run `raftctl force-members NAME... --fence` with the names of its members"
     )
     return (Issue(IssueCode.TWO_BRANCHES, None, text),)
 
@@ -147,7 +147,7 @@ def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
 def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
     """Return the cluster's health. The worst issue decides.
 
-    Exception: if no controller was asked and no mysqld is known to be writable, the health is critical."""
+    If the quorum is unknown, the health is also critical, unless `rows` shows a writable mysqld."""
     unknown = any(issue.code is IssueCode.QUORUM_UNKNOWN for issue in issues)
     if unknown and not any(row.mysql is not None and row.mysql.writable for row in rows):
         return Health.CRITICAL
@@ -206,7 +206,7 @@ def _find_leader(peers: Mapping[str, MemberFacts], voters: frozenset[str]) -> tu
 
 
 def contact_limit(state: ClusterState) -> float:
-    """Return after how many seconds without contact a controller counts as disconnected."""
+    """A controller counts as disconnected after this many seconds without contact."""
     return 2 * state.settings.election_timeout
 
 
@@ -380,7 +380,7 @@ def _errors(evidence: Evidence) -> dict[str, str]:
 
 
 def _heard(evidence: Evidence) -> frozenset[str]:
-    """Return the members that hear the leader or that the leader hears."""
+    """Return the leader and the members that are in contact with it, in either direction."""
     leader = evidence.facts.get(evidence.leader or "")
     followers = {name for name, facts in evidence.facts.items() if hears_leader(facts)}
     connected = leader.connected if leader is not None and evidence.quorum.ok else ()
@@ -405,12 +405,12 @@ def _pause(state: ClusterState | None) -> PauseInfo | None:
 
 
 def failures_tolerated(state: ClusterState | None, rows: tuple[MemberRow, ...], quorum: Quorum) -> int:
-    """Return how many more members, in any combination, the cluster can lose and still write.
+    """Return how many more members can fail while the cluster still accepts writes.
 
-    A failover is allowed. After the losses, all of this must hold:
+    Any member may fail, including the primary. Three conditions must still hold:
     - A majority of the voters is reachable.
-    - A primary is left, and `required_acks` replicas can acknowledge. The policy `available` needs only the primary.
-    - If the primary is lost, enough replicas are left to block its commits (`fence_quorum`, rule R3)."""
+    - A primary is left, and `required_acks` replicas can acknowledge (policy `available`: only a primary).
+    - A failover can disconnect enough replicas to stop the old primary's commits (`fence_quorum`, rule R3)."""
     if state is None or not quorum.ok:
         return 0
     primary = next((row.mysql for row in rows if row.name == state.primary), None)

@@ -1,8 +1,7 @@
 """The format of `raftctl status -o json` and of `GET /v1/status`.
 
-Other programs read it: add fields, never rename them. None means not applicable, or unknown because no member that
-knows it answered. Times are in seconds. GTID sets are in their canonical text form.
-"""
+Other programs read it: add fields, never rename them. Times are in seconds. GTID sets are canonical.
+A field is None if it does not apply, or if no member has reported its value."""
 
 from __future__ import annotations
 
@@ -117,14 +116,15 @@ class GroupRow(msgspec.Struct, frozen=True):
 class MySQLRow(msgspec.Struct, frozen=True):
     """The mysqld of one member.
 
-    `semi_sync`: on the primary, commits wait for acknowledgements; on a replica, it acknowledges.
+    `semi_sync`: whether commits wait for acknowledgements (primary), or mysqld sends them (replica).
     With Group Replication, `semi_sync` is None and `group` is set.
-    `gtid_gap`, `receive_gap`: how many of the primary's transactions this mysqld has not executed, and not received.
+    `gtid_gap`: how many of the primary's transactions are not executed here yet.
+    `receive_gap`: how many of the primary's transactions are not received here yet.
     `acknowledging_replicas`, `waiting_commits`: only on the primary. `lag_seconds`: only on a replica.
     `disk_waits_seconds`: how long mysqld's disk has been full or hanging.
     `disk_full`: the directory without free space, "" if none.
     `damage`: InnoDB's message about damaged data, "" if none.
-    `saved`: the newest file of removed transactions, "" if none. They were removed because the primary lacks them.
+    `saved`: the newest backup file, "" if none. raftctl backs up transactions before it removes them.
     `connections`, `connections_max`: if they are equal, mysqld refuses clients (max_connections)."""
 
     address: str
@@ -211,9 +211,9 @@ class AtRisk(msgspec.Struct, frozen=True):
 
 
 class ClusterStatus(msgspec.Struct, frozen=True):
-    """The whole status.
+    """The status of the whole cluster.
 
-    `failures_tolerated`: how many more members, in any combination, can be lost before writes stop for good."""
+    `failures_tolerated`: how many more members can fail, in the worst case, without stopping writes forever."""
 
     cluster: str
     engine: str | None
@@ -235,5 +235,5 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
     @property
     def unasked(self) -> str:
-        """Why no controller was asked, or "" if one was. Only controllers know the quorum and the primary."""
+        """The reason why raftctl asked no controller. Empty if raftctl asked a controller."""
         return next((issue.text for issue in self.issues if issue.code is IssueCode.QUORUM_UNKNOWN), "")

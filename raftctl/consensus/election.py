@@ -180,9 +180,9 @@ def _vote_refusal(state: State, message: PreVote | RequestVote) -> str:
 
 
 def _outranks(state: State, message: PreVote) -> bool:
-    """Whether this node wins the tie against another candidate with an equal log.
+    """Whether this node wins a tie between two candidates with equal logs. The greater id wins.
 
-    The greater id wins. Exceptions: the sender has refused this node, or this node's first attempts have failed.
+    Return False if the sender has voted against this node, or after INSISTING_CAMPAIGNS failed elections.
     In these cases, the sender may be the only node that can reach a majority."""
     if state.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE) or state.campaigns > INSISTING_CAMPAIGNS:
         return False

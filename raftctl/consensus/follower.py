@@ -65,10 +65,10 @@ def _hear_leader(state: State, message: AppendEntries | InstallSnapshot) -> None
 
 
 def _verify_predecessor(state: State, message: AppendEntries) -> int | None:
-    """Return the last index known to match the leader's log after this message.
+    """Return the index up to which this log will match the leader's, once `message` is stored.
 
-    None if this log lacks the entry before the message's entries. Committed entries need no check: every leader has
-    them."""
+    Return None if this log has no entry with the message's `prev_log_index` and `prev_log_term`.
+    Committed entries need no check, because every leader has them."""
     log = state.log
     end = message.prev_log_index + len(message.entries)
     if message.prev_log_index <= log.commit_index:

@@ -72,10 +72,10 @@ class RaftLog:
         return tuple(chosen)
 
     def agreement_hint(self, index: int, term: int) -> tuple[int, int]:
-        """Return the index and term of the last entry that may also be in another node's log.
+        """Return the index and term of the last entry that might also be in another node's log.
 
-        The other log has `term` at `index`. The result is the last entry up to `index` whose term is at most `term`.
-        If there is no such entry, the returned index is before the start of this log.
+        The arguments describe one entry of the other log. The search goes backwards from `index` and skips
+        entries with a newer term. If no entry is left, the returned index is before the start of this log.
         The hint lets the leader skip whole terms in its search for a common entry (Raft paper, end of 5.3)."""
         index = min(index, self.last_index)
         while index >= self.start_index:
@@ -119,7 +119,7 @@ class RaftLog:
         self._keep_claims(first - 1)
 
     def _keep_claims(self, last: int) -> None:
-        """Stop counting the entries after index `last` as on disk or being written."""
+        """Forget that entries after index `last` are on disk or are being written."""
         self.durable_index = min(self.durable_index, last)
         self._staged_index = min(self._staged_index, last)
         self._in_flight = deque((ticket, min(claim, last)) for ticket, claim in self._in_flight)
@@ -168,9 +168,9 @@ class RaftLog:
         return self._unstaged_snapshot is not None or self._staged_index < self.last_index
 
     def stage(self, ticket: int) -> tuple[Snapshot | None, tuple[Entry, ...]]:
-        """Return the snapshot and the entries to write to disk as write number `ticket`.
+        """Return the snapshot and entries to save next. `ticket` identifies this disk write.
 
-        The snapshot replaces the log on disk. The entries overwrite the log on disk from `entries[0].index` on."""
+        The snapshot replaces the log on disk. The entries overwrite the log on disk, starting at their first index."""
         snapshot, self._unstaged_snapshot = self._unstaged_snapshot, None
         if snapshot is not None:
             self._staged_index = self.start_index
@@ -181,7 +181,7 @@ class RaftLog:
         return snapshot, entries
 
     def written(self, ticket: int) -> None:
-        """Mark every write up to `ticket` as durable."""
+        """Record that write number `ticket` and all earlier writes are on disk."""
         while self._in_flight and self._in_flight[0][0] <= ticket:
             _, last = self._in_flight.popleft()
             self.durable_index = max(self.durable_index, last)
@@ -190,7 +190,7 @@ class RaftLog:
     # --- committing -------------------------------------------------------------------------------
 
     def commit_to(self, index: int) -> bool:
-        """Raise the commit index to `index`; return whether it rose."""
+        """Advance the commit index to `index`. Return True if the commit index changed."""
         assert index <= self.last_index, f"commit {index} beyond the log's end {self.last_index}"
         if index <= self.commit_index:
             return False

@@ -60,7 +60,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Configurations:
-    """The history of the membership: the one at the log's start, then one per CONFIG entry."""
+    """The Raft membership at the start of the log, and after each CONFIG entry."""
 
     def __init__(self, base: Membership, *, base_index: int) -> None:
         self._history = [(base_index, base)]
@@ -71,11 +71,10 @@ class Configurations:
 
     @property
     def current_index(self) -> int:
-        """Log index of the configuration in force."""
         return self._history[-1][0]
 
     def at(self, index: int) -> Membership:
-        """The configuration in force after entry `index`.
+        """Return the configuration that is active after entry `index`.
 
         `index` must not be before the start of the log."""
         return next(membership for position, membership in reversed(self._history) if position <= index)
@@ -83,7 +82,7 @@ class Configurations:
     def may_vote(self, node: str, *, commit_index: int) -> bool:
         """Whether `node` is a voter in the last committed configuration or in a later one.
 
-        All of them count, because a new leader can still remove the uncommitted configurations from the log."""
+        Checking only the newest configuration is not enough: a new leader can discard uncommitted ones."""
         return node in self.at(commit_index).voters or any(
             node in membership.voters for index, membership in self._history if index > commit_index
         )
@@ -93,7 +92,7 @@ class Configurations:
         self._history.append((index, membership))
 
     def truncated(self, first: int) -> None:
-        """Forget the configurations from entry `first` on: the log now ends before it."""
+        """Forget the configurations at index `first` and later, because the log was truncated."""
         while self._history[-1][0] >= first:
             self._history.pop()
 

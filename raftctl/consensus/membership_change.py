@@ -1,9 +1,9 @@
-"""Single-step membership change: add or remove one voter at a time.
+"""Add or remove one voter at a time (Raft thesis, 4.1 to 4.3).
 
-See the thesis, 4.1 to 4.3. If two configurations differ by one voter, their majorities always have a node in common, so
-they cannot elect two leaders. This is safe only if the previous configuration is committed and the leader has committed
-an entry of its own term (correction of 2015 to the thesis). The other checks keep a majority reachable.
-"""
+If two configurations differ by one voter, their majorities overlap. So they cannot elect two leaders.
+A change is safe only if the previous configuration is committed. The leader must also have committed
+an entry of its own term (the thesis missed this; its author corrected it in 2015).
+The leader also refuses a change that would leave no reachable majority."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ def _require_one_step(old: Membership, new: Membership) -> None:
 
 
 def _require_quorum_after(state: State, leadership: Leadership, new: Membership) -> None:
-    """Raise ChangeRefused unless a majority of `new` answers and added voters have caught up.
+    """Raise ChangeRefused if the configuration `new` would have no working majority.
 
-    An added voter must hold nearly the whole log, including the entry with the current configuration.
-    Without that entry, a new node refuses to vote (see `State.joining`)."""
+    A majority of its voters must be reachable. Each added voter must have nearly the whole log, including
+    the current configuration entry. Without that entry, a new node refuses to vote (see `State.joining`)."""
     oldest = state.now - state.config.election_timeout
     answering = [
         node

@@ -26,13 +26,13 @@ class Outbox:
         self._writing: deque[tuple[int, float]] = deque()  # (ticket, time of issue) of writes that still run
 
     def send(self, message: AnyMessage) -> None:
-        """Send at once: everything that `message` depends on is on disk."""
+        """Send without waiting for the disk. Use this only if `message` needs no unfinished write."""
         self.messages.append(message)
 
     def send_when_durable(self, message: AnyMessage, *, unstaged: bool) -> None:
         """Send `message` after the current log, term and vote have been written to disk.
 
-        `unstaged`: the log has changes that were not yet handed to the caller for writing."""
+        `unstaged`: True if the log has changes whose write to disk has not started yet."""
         if unstaged or self.hard_state_changed:
             self._gated.append((self.issued_ticket + 1, message))
         elif self.issued_ticket > self.persisted_ticket:
@@ -62,7 +62,7 @@ class Outbox:
 
     @property
     def writing_since(self) -> float:
-        """When the oldest write that still runs was requested; math.inf if there is none."""
+        """Return the request time of the oldest unfinished disk write, or math.inf if there is none."""
         return self._writing[0][1] if self._writing else math.inf
 
     def open_ticket(self, now: float) -> int:

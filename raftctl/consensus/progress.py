@@ -62,15 +62,15 @@ class Progress:
     def rejected(self, agreed_index: int) -> None:
         """Handle a rejected AppendEntries: send the entries after `agreed_index` again.
 
-        `agreed_index` is the last entry that may be equal in both logs. Later entries no longer count as stored on the
-        follower, which may have lost them. A delayed rejection is harmless: some entries are only sent twice."""
+        The follower may have lost these entries, so the leader no longer counts them as replicated.
+        A delayed rejection is harmless: the leader only sends some entries twice."""
         self.match_index = min(self.match_index, agreed_index)
         self.probing = True
         self._in_flight.clear()
         self.next_index = min(self.next_index, agreed_index + 1)
 
     def connection_lost(self) -> None:
-        """Continue after the last acknowledged entry: later messages may be lost."""
+        """Prepare to resend all unacknowledged entries, because they may not have arrived."""
         self.probing = True
         self._in_flight.clear()
         self.next_index = self.match_index + 1

@@ -128,10 +128,10 @@ class Raft:
         return replication.quorum_contact(self._state)
 
     def has_settled(self, peer: str, since: float, now: float) -> bool:
-        """Whether heartbeats work again after the connection to `peer` was replaced at `since`.
+        """Whether heartbeats work again after the reconnect to `peer` at time `since`.
 
-        On a leader: `peer` has answered a heartbeat that was sent after `since`. On a follower: it hears its leader.
-        If True, the caller can replace the next connection without causing an election."""
+        A leader needs `peer`'s answer to a heartbeat sent after `since`. A follower needs a recent message from
+        its leader. If the result is True, the caller can reconnect to another peer without causing an election."""
         state = self._state
         state.advance(now)
         if state.leadership is None:
@@ -183,9 +183,9 @@ class Raft:
         return replication.append(state, EntryKind.COMMAND, data)
 
     def read_index(self, request_id: int, now: float) -> None:
-        """Ask up to which index this node must apply the log before a read is linearizable.
+        """Request the log index that this node must apply before a linearizable read.
 
-        A later Ready holds the answer as a ReadResult. Raises NotLeader."""
+        A later call of `ready` returns the answer as a ReadResult. Raises NotLeader."""
         state = self._state
         state.advance(now)
         self._require_leadership()
@@ -203,7 +203,7 @@ class Raft:
     def hand_over(self, successors: Sequence[str], now: float) -> None:
         """Ask one of `successors` to become the leader at once (Raft thesis 3.10).
 
-        This node leads until the election. Does nothing if every successor lacks entries. Raises NotLeader."""
+        Does nothing unless a successor has the complete log. This node does not step down yet. Raises NotLeader."""
         state = self._state
         state.advance(now)
         progress = self._require_leadership().progress
@@ -230,9 +230,9 @@ class Raft:
     def peer_lost(self, peer: str, now: float, *, renewed: bool = False) -> None:
         """Handle a lost connection to `peer`. If `peer` is the leader, start an election at once.
 
-        Exception: no election starts if `renewed` is set. It means that this node closed the connection on purpose,
-        or that the peer reconnected without a restart. Without this exception, two followers could vote out a healthy
-        leader by replacing their connections at the same time."""
+        Pass `renewed=True` if this node closed the connection on purpose, or `peer` reconnected without a restart.
+        Then no election starts. If it did, two followers that reconnect at the same time could replace a
+        healthy leader."""
         state = self._state
         state.advance(now)
         if state.leadership is not None:

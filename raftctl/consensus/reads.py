@@ -26,7 +26,7 @@ def request(state: State, request_id: int) -> None:
 
 
 def release(state: State) -> None:
-    """Answer each waiting read once a majority has answered a heartbeat sent after it."""
+    """Answer the read requests for which a majority has confirmed that this node still leads."""
     leadership = state.leadership
     assert leadership is not None
     if not leadership.reads or state.log.commit_index < leadership.first_index:

@@ -1,8 +1,8 @@
 """What the leader does: send heartbeats and entries, commit, step down.
 
-See the Raft paper, 5.3 and 5.4, and the thesis, 6.2 and 10.2.1. A heartbeat is an AppendEntries without entries, so
-that a follower with a slow disk can answer it at once. New entries leave with the next Ready, in batches.
-"""
+A heartbeat is an AppendEntries without entries, so a follower with a slow disk can answer it at once.
+New entries are sent in batches, at the next call of `Raft.ready`.
+See the Raft paper, 5.3 and 5.4, and Ongaro's Raft thesis, 6.2 and 10.2.1."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def append(state: State, kind: EntryKind, data: bytes) -> int:
 
 
 def follow_membership(state: State) -> None:
-    """Adapt to a new configuration: keep a Progress for each of its nodes."""
+    """Update the leader's list of followers after a membership change."""
     leadership = _leadership(state)
     leadership.quorum_deadline = -math.inf  # the old value counted the old voters
     known = leadership.progress
@@ -60,7 +60,7 @@ def follow_membership(state: State) -> None:
 
 
 def quorum_contact(state: State) -> float:
-    """The send time of the latest heartbeat round that a majority is known to have answered."""
+    """Return when the leader sent the latest heartbeat that a majority has answered."""
     leadership = _leadership(state)
 
     def contact(node: str) -> float:
@@ -70,9 +70,9 @@ def quorum_contact(state: State) -> float:
 
 
 def check_quorum_deadline(state: State) -> float:
-    """When the leader must step down if no more followers answer (Raft thesis 6.2).
+    """Return the time at which the leader steps down, unless a majority answers before then.
 
-    A new leader has one whole election timeout."""
+    A new leader gets one whole election timeout. See Raft thesis 6.2."""
     return max(quorum_contact(state), _leadership(state).since) + state.config.election_timeout
 
 

@@ -1,7 +1,6 @@
 """The state of one node (Raft paper, figure 2), and all changes of role and term.
 
-`term` and `voted_for` change only here. Each change is written to disk with the next Ready.
-"""
+`term` and `voted_for` change only here. The next `Ready` object tells the caller to save them to disk."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ class Leadership:
         self.reads: list[PendingRead] = []
 
     def began(self, round_number: int) -> float | None:
-        """When this heartbeat round began; None if that is too long ago to be known."""
+        """Return the start time of a heartbeat round, or None if that time is no longer stored."""
         if not self.round_began or round_number < self.round_began[0][0]:
             return None
         return self.round_began[round_number - self.round_began[0][0]][1]
@@ -89,15 +88,17 @@ class State:
 
     @property
     def disk_deadline(self) -> float:
-        """When the oldest unfinished disk write will have taken a whole election timeout.
+        """Return the time by which the oldest unfinished disk write must finish.
 
-        From then on, the disk counts as hanging. The node steps down as leader and starts no election, because it can
-        neither save its own vote nor apply commits."""
+        A write may take one election timeout. After that, the node assumes that its disk hangs.
+        It cannot save its vote or apply commits, so it steps down as leader and starts no election."""
         return self.outbox.writing_since + self.config.election_timeout
 
     @property
     def hears_leader(self) -> bool:
-        """Whether this node hears a leader, and so elects no other (Raft thesis 4.2.3, 9.6)."""
+        """Whether this node is the leader or is in contact with the leader.
+
+        If so, this node refuses to vote, except in a leadership transfer (Raft thesis 4.2.3, 9.6)."""
         if self.role is Role.LEADER:
             return True  # check-quorum ends a leadership that has lost its followers
         return not self.leader_lost and self.now - self.heard_leader_at < self.config.election_timeout
@@ -158,7 +159,7 @@ class State:
     # --- roles and terms --------------------------------------------------------------------------
 
     def become_follower(self, *, term: int, leader: str, reason: str) -> None:
-        """Follow `leader` ("" if unknown) in `term`, the current one or a later one."""
+        """Become a follower in `term`. `leader` is "" if the leader is unknown."""
         assert term >= self.term, "terms never decrease"
         if term > self.term:
             self._enter_term(term, voted_for="")
@@ -224,4 +225,4 @@ class State:
         assert (self.role is Role.LEADER) == (self.leadership is not None)
         assert log.applied_index <= min(log.commit_index, log.durable_index)
         assert log.start_index <= log.commit_index <= log.last_index
-        assert log.last_term <= self.term, "an entry of a term that this node has not entered"
+        assert log.last_term <= self.term, "the last log entry has a higher term than this node"

@@ -180,7 +180,7 @@ AnyMessage = (
 
 
 class EventKind(enum.StrEnum):
-    """What the core reports for the daemon's log file. Do not change these names."""
+    """The kinds of Raft events. The daemon logs these names, so do not change them."""
 
     PRE_VOTE_STARTED = "pre-vote-started"
     PRE_VOTE_REFUSED = "pre-vote-refused"  # by this node
@@ -217,17 +217,16 @@ class ReadResult(msgspec.Struct, frozen=True):
 class Ready(msgspec.Struct, frozen=True):
     """Everything the caller must do now, in this order:
 
-    1. Send `messages` at once. Everything they depend on is on disk. (The leader may send AppendEntries while its own
-       fsync still runs, Raft thesis 10.2.1: it counts itself only when its own write is durable.)
-    2. Write `hard_state`, `snapshot` and `entries` (each if present) durably, in one write. After a crash the disk must
-       hold all of it, nothing, or a first part in this order. `snapshot` replaces the whole log. If `entries[0].index`
-       is within the log on disk, replace everything from that index on.
-    3. Only then call `Raft.persisted(ticket)`. The next Ready then holds the messages that waited for this write
-       (votes, acknowledgements). Report tickets in order; one report covers all earlier tickets, so several Readys can
-       share one fsync. Ticket 0 means that there is nothing to write.
-    4. Load `restore` (if present) into the state machine, replacing its state. Then apply `committed` in order. Both
-       are already durable on this node.
-    """
+    1. Send `messages` at once. They need not wait for step 2. This is safe, because a leader counts its own
+       copy of an entry towards the majority only after the fsync (Raft thesis 10.2.1).
+    2. Write `hard_state`, `snapshot` and `entries` (each if present) durably, in this order, in one write.
+       A crash may cut off the end of this write, but must not leave a gap. `snapshot` replaces the whole
+       log. `entries` replace the log from `entries[0].index` on.
+    3. Only then call `Raft.persisted(ticket)`. `ticket` is the number of this write, 0 if there is nothing
+       to write. The next Ready holds the messages that waited for the write (votes, acknowledgements).
+       Pass tickets in order. A call also confirms all earlier writes, so several writes can share one fsync.
+    4. If `restore` is present, replace the state machine's state with it. Then apply `committed` in order.
+       Both are already durable on this node."""
 
     ticket: int = 0
     hard_state: HardState | None = None

@@ -63,7 +63,7 @@ LEADER_SECONDS: Final = 5.0  # an election takes a second or two
 
 
 class Node:
-    """Runs on one event loop. `reconciler` and `watchdog` are None on a witness, which has no mysqld."""
+    """One controller. On a host without MySQL, `reconciler` and `watchdog` are None."""
 
     def __init__(self, config: ControllerConfig, secrets: Secrets | None) -> None:
         self.config = config
@@ -304,15 +304,17 @@ class Node:
         self._reporter.report_now()
 
     def _superseded(self, later: int, branch: str) -> None:
-        """Fence mysqld and rejoin with an empty log, because `force-members` excluded this member (rule R10)."""
+        """Fence mysqld and switch to an empty Raft log.
+
+        Called when `raftctl force-members` has excluded this member (rule R10)."""
         now = self._current.incarnation
-        logger.warning("`raftctl force-members` excluded this host (incarnation: cluster %d, host %d)", later, now)
+        logger.warning("`raftctl force-members` excluded this host in run %d (this host knew run %d)", later, now)
         in_background(self._join_with_empty_log(later, branch))
 
     async def _join_with_empty_log(self, later: int, branch: str) -> None:
         if self.reconciler is not None:
             self.reconciler.confirmed = False  # the old log must not enable writes again
-            await self.reconciler.fence_now(f"excluded by force: the cluster is at incarnation {later}")
+            await self.reconciler.fence_now(f"`raftctl force-members` (run {later}) excluded this host")
         while True:
             try:
                 await asyncio.to_thread(incarnation.join_with_empty_log, self._directory, later, branch)
@@ -379,7 +381,7 @@ class Node:
         return await _result(self.leader.carry_out(request, dry_run=dry_run))
 
     async def commit(self, command: AnyCommand) -> OperationResult:
-        """Commit `command` as the leader. Never raises, like `carry_out`."""
+        """Commit `command` as the leader. A failure is returned in the result, not raised."""
         return await _result(self.leader.commit(command))
 
     async def _serve(self, member: str, request: messages.MemberRequest) -> OperationResult:
@@ -407,11 +409,11 @@ class Node:
 
     @property
     def secrets_in_use(self) -> str:
-        """The fingerprint of the secrets in use, "" on a witness."""
+        """The fingerprint of the secrets in use, or "" on a member without MySQL."""
         return self._secrets_file.in_use if self._secrets_file is not None else ""
 
     def _password(self, user: str, uid: str = "") -> Secret:
-        assert self._secrets_file is not None, "a witness logs in to no MySQL"
+        assert self._secrets_file is not None, "a witness does not log in to MySQL"
         return self._secrets_file.secrets.password(user, uid)
 
     def _secrets_changed(self) -> None:

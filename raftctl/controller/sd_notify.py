@@ -25,7 +25,7 @@ def notify(state: str) -> None:
 
 @functools.cache
 def _socket() -> socket.socket:
-    """Return one socket for all messages, so that they work even when file descriptors run out."""
+    """Create the socket only once. Sending then still works if file descriptors run out."""
     return socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 
 

@@ -41,7 +41,7 @@ class SecretsFile:
             if found is not None and found != self.secrets:
                 self.secrets = found
                 changed()
-                logger.info("now uses other secrets")
+                logger.info("loaded new secrets from the secrets file")
             await rest(WATCH_SECONDS)
 
     def _read_if_changed(self) -> Secrets | None:

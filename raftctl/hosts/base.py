@@ -49,4 +49,4 @@ class Host(Protocol):
         """Connect from this host to `host`:`port`. The caller closes the socket."""
 
     def dial_unix(self, path: str, *, timeout: float) -> socket.socket:
-        """Connect to the unix socket `path` on this host, as the user that runs programs."""
+        """Connect to the Unix socket `path` on this host. Uses the same system user as `run()`."""

@@ -19,9 +19,9 @@ class Stream(Protocol):
 
 
 def as_socket(stream: Stream) -> socket.socket:
-    """Return a socket that is connected to `stream`.
+    """Return a socket that is connected to `stream` until either side closes.
 
-    It works until either side closes. Other local processes cannot connect to it, as they could to a forwarded port."""
+    This is safer than a forwarded port, because other local processes cannot connect to the socket."""
     ours, theirs = socket.socketpair()
 
     def outwards() -> None:

@@ -26,10 +26,10 @@ def is_dying(pid: int) -> bool:
 
 
 def watch_threads(pid: int) -> list[int]:
-    """Return file descriptors that signal the death of a process early. The caller closes them.
+    """Return file descriptors that become readable as soon as the process begins to die.
 
-    Each watches one of two old threads, and becomes readable when that thread ends. Two are needed, because the last
-    thread of a process ends late: it must first free the memory. Before Linux 6.9, the list is empty."""
+    The last thread of a process ends late, because it frees the memory. So the descriptors watch two
+    threads: at least one ends early. The caller closes the descriptors. Before Linux 6.9, the list is empty."""
     descriptors = []
     with contextlib.suppress(OSError):
         # oldest first; the main thread is of no use, because Linux reports its end only after all others

@@ -33,7 +33,7 @@ class HeldProcess:
             signal.pidfd_send_signal(self._descriptor, number)
 
     def kill(self, *, timeout: float) -> None:
-        """Send SIGKILL and wait for the end. Raises HostError if the process still runs."""
+        """Send SIGKILL and wait until the process exits. Raises HostError on failure or timeout."""
         try:
             signal.pidfd_send_signal(self._descriptor, signal.SIGKILL)
         except ProcessLookupError:

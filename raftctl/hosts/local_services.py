@@ -1,4 +1,4 @@
-"""The service manager of this host. Standard library only, for the watchdog."""
+"""This host's service manager. The watchdog needs it, so use only the standard library."""
 
 from __future__ import annotations
 

@@ -57,9 +57,9 @@ class Unseen:
         self._newest = max((line.at for line in shown), default=None)
 
     def of(self, lines: Sequence[LogLine]) -> list[LogLine]:
-        """Return the lines that are new since the previous read of the log.
+        """Return the lines that the previous read did not contain.
 
-        Lines that are older than the newest line of the first read never count as new."""
+        Ignore lines whose time is before the end of the log as it was first shown."""
         left = Counter(self._seen)
         new = []
         for line in lines:

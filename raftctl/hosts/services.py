@@ -1,7 +1,7 @@
 """The interface to a host's services: mysqld, controller and watchdog.
 
-Standard library only: the watchdog imports this. Each call may block until its deadline, so fencing makes its calls in
-a separate thread."""
+The watchdog imports this module, so the module may use only the standard library.
+Each call may block until its deadline, so fencing makes its calls in a separate thread."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Protocol
 
 
 def remaining(deadline: float) -> float:
-    """Return the seconds until `deadline`. Never 0, which makes a socket non-blocking."""
+    """Return the seconds until `deadline`. Never 0, because 0 makes a socket non-blocking."""
     return max(0.001, deadline - time.monotonic())
 
 

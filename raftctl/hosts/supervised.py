@@ -16,7 +16,7 @@ _POLL_S = 0.01
 
 
 class SupervisorServices:
-    """Asks the supervisor on its unix socket. ServiceManager describes the methods."""
+    """A ServiceManager that sends its commands to the sandbox's supervisor over a unix socket."""
 
     def __init__(self, socket_path: Path) -> None:
         self._socket_path = socket_path

@@ -1,8 +1,8 @@
-"""The services of a host with systemd.
+"""Control a host's services with `systemctl`, as root, locally or through SSH.
 
-raftctl.hosts.services.ServiceManager describes the methods. Standard library only: the watchdog imports this.
-`systemctl` runs as root, on this host or through SSH. Manual:
-https://www.freedesktop.org/software/systemd/man/latest/systemctl.html"""
+raftctl.hosts.services.ServiceManager describes the methods.
+The watchdog imports this module, so the module must not use third-party packages.
+See https://www.freedesktop.org/software/systemd/man/latest/systemctl.html"""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ Run = Callable[[Sequence[str], float], CommandResult]
 def run_here(argv: Sequence[str], timeout: float) -> CommandResult:
     """Run a program on this host, in a separate thread.
 
-    A stalled disk can keep a program from starting, or from ending when it is killed. Only the thread then stays
-    blocked: the caller gets HostError after `timeout` seconds."""
+    If the disk stalls, starting or killing the program can hang. This blocks the thread, but not the caller.
+    The caller gets HostError after `timeout` seconds."""
     if not _threads.acquire(blocking=False):
         raise HostError(f"cannot run {argv[0]}: {THREADS_MAX} earlier programs have not finished")
     outcome: Future[CommandResult] = Future()

@@ -26,7 +26,7 @@ _NOT_PLAIN: Final = re.compile(rb"\A\$ANSIBLE_VAULT|^plugin:", re.MULTILINE)
 
 
 def read_inventory(path: Path) -> Any:
-    """Return the inventory at `path` as a document with Ansible's YAML format. Raises UsageError."""
+    """Return the parsed inventory, structured like Ansible's YAML format. Raises UsageError."""
     data = b"" if path.is_dir() else read_bytes(path)
     has_variables = any((path.parent / name).is_dir() for name in _VARIABLES)
     if path.suffix in _PLAIN and not has_variables and _NOT_PLAIN.search(data) is None:

@@ -197,7 +197,7 @@ def one_of(words: Collection[str]) -> str:
 
 
 def _kind(value: Any) -> str:
-    """Describe a value for an error message, a mapping or list only by its type."""
+    """Describe a value for an error message. For a mapping or a list, name only the type."""
     if isinstance(value, VaultText):
         return "a value encrypted with Ansible Vault"
     if isinstance(value, bool):

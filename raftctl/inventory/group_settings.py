@@ -28,8 +28,8 @@ _UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 # Settings that raftctl chooses: why, and what to use instead.
 CHOSEN: Final = {
     "bootstrap_group": (
-        "would found a second group beside the first one",
-        "`raftctl bootstrap` founds the group, and `raftctl failover` founds it again when all members have left it",
+        "would create a second group beside the first one",
+        "`raftctl bootstrap` creates the group. If all members have left the group, `raftctl failover` starts it again",
     ),
     "force_members": (
         "can create two groups that both accept writes",
@@ -40,12 +40,12 @@ CHOSEN: Final = {
         "remove it",
     ),
     "communication_stack": (
-        "is MYSQL: raftctl keeps a member out of the group by locking its account, and XCOM needs no account",
-        "remove it. A group that you adopt keeps XCOM until it is founded again",
+        "is always MYSQL. raftctl locks a member's account to keep the member out, and this does not work with XCOM",
+        "remove it. An existing group keeps XCOM until raftctl bootstraps the group again",
     ),
     "local_address": ("is the host's address and MySQL port", "set raftctl_address and raftctl_mysql_port"),
-    "group_seeds": ("follows from the members", "see `raftctl member`"),
-    "member_weight": ("follows from raftctl_priority", "`raftctl member set NAME priority=NUMBER` changes it"),
+    "group_seeds": ("is computed from the list of members", "see `raftctl member`"),
+    "member_weight": ("comes from raftctl_priority", "`raftctl member set NAME priority=NUMBER` changes it"),
 }
 
 

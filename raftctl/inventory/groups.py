@@ -118,7 +118,7 @@ class GroupTree:
 
         A group that occurs several times in the file can create a cycle."""
         if name in above:
-            fault((*above, name), "a group cannot be below itself")
+            fault((*above, name), "a group cannot contain itself")
         group = self.groups[name]
         if depth and depth <= group.depth:
             return
@@ -130,7 +130,7 @@ class GroupTree:
 
 
 def _named(value: Any, path: tuple[str, ...]) -> Mapping[str, Any]:
-    """Read hosts or children. Ansible also accepts a single name instead of a mapping."""
+    """Read a group's `hosts` or `children` key. Ansible accepts a mapping or a single name."""
     return {value: None} if isinstance(value, str) else mapping(value, path)
 
 

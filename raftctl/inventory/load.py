@@ -57,9 +57,9 @@ def find_inventory(
 ) -> Path:
     """Find the inventory file. Raises UsageError if there is none.
 
-    Order: `explicit`, RAFTCTL_INVENTORY, ./inventory.yaml, ~/.config/raftctl/inventory.yaml,
-    /etc/raftctl/inventory.yaml. Exception: if this process runs as root and other users can change ./inventory.yaml,
-    the function calls `ignored(path)` and raises UsageError. A later file might be for another cluster."""
+    Order: `explicit`, RAFTCTL_INVENTORY, inventory.yaml in ./, ~/.config/raftctl/ and /etc/raftctl/.
+    If run as root and other users can change ./inventory.yaml, calls `ignored(path)` and raises UsageError.
+    It does not try the remaining files in that case, because they may describe another cluster."""
     named = explicit or os.environ.get("RAFTCTL_INVENTORY")
     if named:
         source = "-i" if explicit else "RAFTCTL_INVENTORY"
@@ -136,7 +136,7 @@ def inventory_from(document: Any, path: Path) -> Inventory:
 
 
 _TIMES = ("raft.election_timeout", "raft.heartbeat_interval")
-_TIMES_HINT = "Raft's times are fixed at bootstrap, because leases depend on them"
+_TIMES_HINT = "bootstrap sets the Raft timeouts once, because safe fencing of the primary depends on them"
 
 
 def changed_settings(path: Path, cluster: str, running: Settings, changes: Mapping[str, Any]) -> Settings:
@@ -180,7 +180,7 @@ def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[st
 
 def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
     if _NAME.fullmatch(name) is None:
-        fault((name,), "the name of a cluster may only contain letters, digits, '-', '_' and '.', at most 64")
+        fault((name,), "a cluster name must have 1 to 64 characters: letters, digits, '-', '_' or '.'")
     where = (name, "raftctl")
     top = Fields(mapping(tree.groups[name].variables["raftctl"], where), where)
     mysql = top.section("mysql")
@@ -242,7 +242,7 @@ def _host(
     name: str, cluster: str, tree: GroupTree, *, mysql_port: int, mysql_socket: str, mysql_service: str
 ) -> InventoryHost:
     if _NAME.fullmatch(name) is None:
-        fault((cluster, name), "the name of a host may only contain letters, digits, '-', '_' and '.', at most 64")
+        fault((cluster, name), "a host name must have 1 to 64 characters: letters, digits, '-', '_' or '.'")
     variables = tree.variables_of(name)
     for variable, origin in variables.items():
         if variable == "raftctl" and origin.path[-1] == name:

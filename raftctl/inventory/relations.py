@@ -43,7 +43,7 @@ def _check_members(cluster: ClusterInventory) -> None:
         if host.has_mysql and len(host.name) > NAME_LENGTH_MAX:
             fault(
                 (cluster.name, host.name),
-                f"the name is longer than {NAME_LENGTH_MAX} characters: the MySQL account contains it",
+                f"the name is longer than {NAME_LENGTH_MAX} characters, which is too long for a MySQL account name",
                 hint="use a short name here and put the long one into ansible_host",
             )
 
@@ -62,7 +62,7 @@ def even_number(voters: int) -> str:
     if voters % 2:
         return ""
     survived = (voters - 1) // 2
-    return f"{voters} voters: they tolerate the loss of {survived}, no more than {voters - 1} would"
+    return f"{voters} voters, which is no safer than {voters - 1}: in both cases, {survived} may fail"
 
 
 def _check_durability(cluster: ClusterInventory) -> None:
@@ -71,7 +71,7 @@ def _check_durability(cluster: ClusterInventory) -> None:
     except UsageError as error:
         raise UsageError(f"{cluster.name} -> raftctl -> {error}", hint=error.hint) from None
     if rules_for(cluster.engine).is_mysql_group and cluster.settings.durability != "majority":
-        fault((cluster.name, "raftctl", "durability"), "must be majority: a MySQL group always waits for one")
+        fault((cluster.name, "raftctl", "durability"), "must be majority: a MySQL group always waits for a majority")
 
 
 def _check_group_of_two(cluster: ClusterInventory) -> None:
@@ -80,7 +80,7 @@ def _check_group_of_two(cluster: ClusterInventory) -> None:
     After one member fails, the other must continue alone. This timeout would make it leave the group instead."""
     if cluster.settings.group_unreachable_majority_timeout and len(data_names(cluster.hosts)) == 2:
         where = (cluster.name, "raftctl", "group", "unreachable_majority_timeout")
-        fault(where, "must be 0 with two data members: otherwise the last one could not go on alone")
+        fault(where, "must be 0 with two data members: otherwise, if one fails, the other leaves the group too")
 
 
 def _check_times(cluster: ClusterInventory) -> None:

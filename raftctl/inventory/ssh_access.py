@@ -13,10 +13,10 @@ _OPTIONS_OF_FLAGS = {"-J": "proxyjump", "-F": "configfile"}
 
 
 def ssh_access(ansible: Fields, host: str) -> SSHAccess:
-    """Return how to reach the host. Raises UsageError.
+    """Return the host's SSH settings from its Ansible variables. Raises UsageError.
 
-    Of the arguments for ssh, raftctl uses a jump host (`-J`, `ProxyJump`), `ProxyCommand`, `UserKnownHostsFile` and
-    `-F`. It ignores all others, such as connection sharing."""
+    The variables may contain ssh options. raftctl uses only these options: `-J`, `ProxyJump`,
+    `ProxyCommand`, `UserKnownHostsFile` and `-F`."""
     options: dict[str, str] = {}
     for variable in _ARGUMENTS:
         for name, value in _options(ansible, variable):

@@ -1,8 +1,7 @@
 """Read a YAML file strictly.
 
-Repeated keys, unknown tags and oversized files are errors, with the line if there is one. Plain PyYAML keeps the last
-of two equal keys and turns `2026-01-01` into a date. Both hide a user's mistake.
-"""
+Repeated keys, unknown tags and oversized files are errors. The message gives the line number if known.
+Plain PyYAML would silently keep the last of two equal keys, and turn `2026-01-01` into a date."""
 
 from __future__ import annotations
 

@@ -79,10 +79,10 @@ def replication_user(member: str) -> str:
 
 
 def remote_users(members: Mapping[str, str]) -> dict[str, str]:
-    """Map each MySQL account for remote logins to the id of the host that owns it.
+    """Return {account: host id} for the MySQL accounts that log in over the network.
 
-    The account's password depends on this id. `members` maps each member that runs MySQL to its host's unique id.
-    Accounts that all members share get the id ""."""
+    `members` is {name: host id} for the members that run MySQL. An account's password depends on the id.
+    For accounts that all members share, the id is an empty string."""
     return {FENCER_USER: "", READER_USER: ""} | {replication_user(name): uid for name, uid in members.items()}
 
 
@@ -93,8 +93,8 @@ def is_own(user: str) -> bool:
 def create_admin(conn: Connection, password: Secret, *, in_group: bool = False) -> None:
     """Create the controller's account, or set its password and privileges.
 
-    `conn` is a DBA's connection. `in_group` adds the privileges to manage Group Replication. A new account is unlocked
-    last. So if this call is interrupted, the next bootstrap cannot log in, and repeats the call."""
+    `conn` is a DBA's connection. `in_group` adds the privileges to manage Group Replication. A new account
+    stays locked until it has all privileges. So the next bootstrap notices an interrupted call and repeats it."""
     privileges = ", ".join(ADMIN_PRIVILEGES + (GROUP_ADMIN_PRIVILEGES if in_group else ()))
     with unlogged_and_writable(conn):
         for host in ADMIN_HOSTS:
@@ -182,10 +182,10 @@ def keep_accounts(
     in_group: bool = False,
     timeout: float,
 ) -> None:
-    """Create the accounts in `passwords`, and drop raftctl's other remote accounts.
+    """Create the accounts in `passwords`. Drop all other `user@'%'` accounts of raftctl.
 
-    A new account of a member in `locked` is created locked. `timeout` applies to each account. Raises NotVerified if a
-    session of a dropped account does not end."""
+    `locked` names the members whose new replication accounts start with ACCOUNT LOCK.
+    `timeout` applies to each account. Raises NotVerified if a session of a dropped account does not end."""
     for user in sorted(_remote_users(conn, timeout=timeout) - passwords.keys()):
         drop_remote_account(conn, user)
         end_sessions_of(conn, user, timeout=timeout)
@@ -242,8 +242,7 @@ def _hosts(user: str) -> tuple[str, ...]:
 def _create(conn: Connection, account: tuple[str, str], password: Secret, *, require: str, options: str = "") -> None:
     """Create `account` (user and host), or set its password.
 
-    `options` apply only to a new account. The password never expires: the server's rules for people's passwords would
-    stop replication one day."""
+    `options` apply only to a new account. The password never expires, because that would stop replication."""
     identified = (
         f"%s@%s IDENTIFIED WITH caching_sha2_password BY %s REQUIRE {require}"
         " PASSWORD EXPIRE NEVER PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY"

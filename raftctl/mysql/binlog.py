@@ -121,10 +121,10 @@ class BinlogFile:
     # --- transactions ----------------------------------------------------------------------------------
 
     def transactions(self) -> Iterator[Transaction]:
-        """Yield the complete transactions in order.
+        """Yield the complete transactions in order. Raises BinlogError if the file is damaged.
 
-        A transaction that is cut off by the end of the file is left out, as in MySQL's crash recovery. This reads only
-        the GTID event of each; `last_event` checks the rest. Raises BinlogError for any other damage."""
+        An incomplete last transaction is not an error: it is skipped, as in MySQL's crash recovery.
+        Only the GTID event of each transaction is read. Call `last_event` to check the other events."""
         offset = self._begin
         while (event := self._event(offset)) is not None:
             if event.type in (EventType.GTID, EventType.GTID_TAGGED):
@@ -184,7 +184,7 @@ class BinlogFile:
     # --- events ----------------------------------------------------------------------------------------
 
     def _event(self, offset: int) -> BinlogEvent | None:
-        """Return the event at `offset`, None at the end or at an incomplete last write."""
+        """Return the event at `offset`, or None if the file ends before a complete event."""
         event = self._checked(offset)
         if event is None and not self._is_torn(offset):
             raise self._damaged(offset, "no valid event")
@@ -240,9 +240,7 @@ class BinlogFile:
             yield self._read(at, min(at + _PART_BYTES, end))
 
     def _written_parts(self, begin: int) -> Iterator[bytes]:
-        """Yield the rest of the file, but not its holes.
-
-        A hole contains only zeros, and may be larger than any disk."""
+        """Yield the bytes from `begin` on. Skip the holes of a sparse file: they can be huge."""
         while begin < self.size:
             try:
                 begin = os.lseek(self._descriptor, begin, os.SEEK_DATA)
@@ -333,7 +331,7 @@ def can_be_rolled_back(last: BinlogEvent) -> bool:
 
 
 def _closed(event: bytes) -> bytes:
-    """Clear a format description's in-use flag; return other events unchanged.
+    """Clear the "in use" flag if `event` is a FORMAT_DESCRIPTION event.
 
     The event's checksum does not cover this flag."""
     if event[4] != EventType.FORMAT_DESCRIPTION or not event[_FLAGS_AT] & _IN_USE:

@@ -1,8 +1,7 @@
-"""Parsers for the binary log events that identify a transaction. Pure.
+"""Parse the binary log events that identify a transaction.
 
-Sources: https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_replication_binlog_event.html, and for the
-tagged GTIDs of MySQL 8.3 and newer the format of `mysql::serialization`. Invalid data raise MalformedEvent.
-"""
+Invalid data raise MalformedEvent. Tagged GTIDs (MySQL 8.3+) use the format of `mysql::serialization`.
+See https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_replication_binlog_event.html"""
 
 from __future__ import annotations
 
@@ -89,9 +88,9 @@ class Reader:
         return self.fixed({252: 2, 253: 3, 254: 8}[first])
 
     def variable(self) -> int:
-        """Read an unsigned integer of `mysql::serialization`.
+        """Read a variable-length unsigned integer in the format of `mysql::serialization`.
 
-        The number of 1 bits at the low end of the first byte is the number of bytes that follow."""
+        The first byte gives the length: if its lowest n bits are set and the next is not, n more bytes follow."""
         first = self.fixed(1)
         following = (~first & (first + 1)).bit_length() - 1
         rest = self.fixed(following)
@@ -208,5 +207,5 @@ def _uuid(data: bytes) -> str:
 
 def _interval(source: str, tag: str, first: int, last: int) -> Interval:
     if not 1 <= first <= last <= NUMBER_MAX:
-        raise MalformedEvent(f"no transactions have the numbers {first} to {last}")
+        raise MalformedEvent(f"invalid range of transaction numbers: {first} to {last}")
     return Interval(source, tag, first, last)

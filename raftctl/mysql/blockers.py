@@ -78,7 +78,7 @@ def free_applier(conn: Connection, *, timeout: float) -> list[str]:
 
 
 def free_accounts(conn: Connection, *, timeout: float) -> list[str]:
-    """Like `free_applier`, for sessions that block account changes (usually backups)."""
+    """Kill the sessions (usually backups) that block account changes. Return their accounts."""
     return _end(conn, _OF_ACCOUNTS, kill, timeout)
 
 

@@ -52,7 +52,7 @@ def authority_file(server: ServerCertificate) -> bytes:
 
 
 class _Expecting(ssl.SSLContext):
-    """Compares the server's certificate after the handshake, before sending data."""
+    """A TLS context that accepts a server only if it presents exactly `certificate`."""
 
     certificate = b""
 

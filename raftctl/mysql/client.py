@@ -1,7 +1,7 @@
-"""Connections to MySQL, with a deadline on every call.
+"""Connections to MySQL, with a deadline on every call. Only this module uses PyMySQL.
 
-Only this module uses PyMySQL. Calls raise the errors of `raftctl.mysql.errors`. ConnectionLost and StatementTimeout
-close the connection permanently. Otherwise a late answer could be mistaken for the answer to the next statement."""
+Calls raise the errors of `raftctl.mysql.errors`. After ConnectionLost or StatementTimeout, the connection is closed
+permanently. If it stayed open, a late answer could be mistaken for the answer to the next statement."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ class Endpoint:
     """Address and account for a MySQL connection.
 
     `unix_socket` has priority over `host` and `port`.
-    `password`: if it is a function, each login calls it.
-    `tls`: required for TCP. It decides which server gets the password, see `raftctl.mysql.certificates`.
+    `password`: the password, or a function that returns it at each login.
+    `tls`: required for TCP. It can check the server's certificate before the password is sent.
     `dial`: a function that opens `unix_socket` on another host, with a timeout in seconds. May raise HostError.
     `admin_port`: returns the admin port on which mysqld listens now, or 0. Used when `max_connections` is reached.
     `program`: the client name that mysqld shows for the session, for example `raftctl.mysql.sessions.WATCHER`."""
@@ -105,13 +105,13 @@ class Connection:
             return int(cursor.execute(sql, _plain(args)))
 
     def query(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> list[Row]:
-        """Run a statement and return its rows by column name. Otherwise like `execute`."""
+        """Run a statement and return each row as a dict. See `execute` for arguments and errors."""
         with self._call(args, timeout), self._session.cursor(pymysql.cursors.DictCursor) as cursor:
             cursor.execute(sql, _plain(args))
             return list(cursor.fetchall())
 
     def scalar(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> Any:
-        """Return the first column of the first row, or None. Otherwise like `execute`."""
+        """Return the first value of the first row, or None. See `execute` for arguments and errors."""
         with self._call(args, timeout), self._session.cursor() as cursor:
             cursor.execute(sql, _plain(args))
             row = cursor.fetchone()
@@ -250,7 +250,7 @@ def _dialled(endpoint: Endpoint, session: Any, timeout: float) -> socket.socket 
 
 
 def unverified_tls() -> ssl.SSLContext:
-    """Return a TLS context that accepts any server. Use it only on this host."""
+    """Return a TLS context that accepts any server. Use it only for local connections."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

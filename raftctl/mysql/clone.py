@@ -57,7 +57,7 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
         # CLONE's own STOP REPLICA can wait for ever for a partly received transaction (MySQL 9.7.4)
         end_replication(conn, timeout=_STATEMENT_SECONDS)
     except MySQLError as error:  # also refused while a backup lock is held
-        raise NotVerified(f"replication does not end: {error}") from None
+        raise NotVerified(f"cannot stop replication: {error}") from None
     conn.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{donor.host}:{donor.port}",), timeout=_STATEMENT_SECONDS)
     conn.execute("SET GLOBAL clone_ssl_ca = %s", (donor.authority or None,), timeout=_STATEMENT_SECONDS)
     conn.execute("SET GLOBAL super_read_only = OFF", timeout=_STATEMENT_SECONDS)

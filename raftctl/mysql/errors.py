@@ -28,7 +28,7 @@ class TooManyConnections(ConnectFailed):
 
 
 class UnknownServer(ConnectFailed):
-    """The server does not show the expected certificate, so it got no password."""
+    """The server did not present the expected certificate, so raftctl did not send the password."""
 
 
 class AccessDenied(MySQLError):

@@ -1,11 +1,11 @@
 """Fence a mysqld with SQL: make sure that it can no longer acknowledge writes (rule R8).
 
-Each function tries one step within its deadline. `raftctl.controller.shared.fencing` decides which step comes next.
+Each function tries one step. `raftctl.controller.shared.fencing` chooses the next step, up to SIGKILL.
 
-While commits wait for a replica's acknowledgement, SET GLOBAL super_read_only hangs. Turning semi-sync off, SHUTDOWN
-and SIGTERM are unsafe then: the waiting clients get OK, although maybe no replica has their writes. offline_mode is
-safe: these clients get an error. The last step, SIGKILL, is in raftctl.hosts.
-"""
+While commits wait for a replica's acknowledgement:
+- SET GLOBAL super_read_only hangs.
+- Never use SHUTDOWN or SIGTERM, or turn semi-sync off. Clients would get OK for unreplicated writes.
+- offline_mode is safe, because the waiting clients get an error."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ _LOCK_WAIT_S = 1
 def is_read_only(conn: Connection, *, timeout: float) -> bool:
     """Whether read-only mode is in force.
 
-    super_read_only alone is no proof: it already reads ON while SET GLOBAL super_read_only = ON still waits."""
+    Check read_only too, because super_read_only shows ON even while its SET GLOBAL statement is blocked."""
     return bool(conn.scalar("SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only", timeout=timeout))
 
 
 def set_offline(conn: Connection, *, timeout: float) -> None:
     """End all sessions without CONNECTION_ADMIN, and refuse new logins.
 
-    Clients and replicas get an error. A commit that waits for an acknowledgement stays in the server, and must never be
-    acknowledged. So the caller must follow up with SIGKILL or the promotion of another member.
+    Clients and replicas get an error, but mysqld does not cancel commits that wait for a replica.
+    These commits must never be acknowledged. So the caller must then kill mysqld or promote another member.
     Raises StatementTimeout if setting offline_mode hangs, for example behind a waiting CREATE USER."""
     conn.execute("SET GLOBAL offline_mode = ON", timeout=timeout)
     if not conn.scalar("SELECT @@GLOBAL.offline_mode", timeout=timeout):

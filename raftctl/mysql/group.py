@@ -130,7 +130,7 @@ def read_view(conn: Connection, *, timeout: float | None = None) -> GroupView:
 
 
 def parse_view(own: Row, members: Sequence[Row]) -> GroupView:
-    """Convert the rows of the queries `_OWN` and `_MEMBERS` into a view. Pure."""
+    """Convert the rows of the queries `_OWN` and `_MEMBERS` into a GroupView."""
     return GroupView(
         server_uuid=own["server_uuid"],
         view_id=own["view_id"] or "",
@@ -195,7 +195,7 @@ def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, st
 
 
 def change_settings(conn: Connection, settings: Mapping[str, str], *, timeout: float) -> None:
-    """Change group settings with SET PERSIST. The member may be in a running group."""
+    """Change group settings with SET PERSIST. Also works while Group Replication runs."""
     for name, value in settings.items():
         conn.execute(f"SET PERSIST group_replication_{name} = %s", (_typed(value),), timeout=timeout)
 
@@ -218,10 +218,12 @@ def found(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
     """Bootstrap the group with this server as its only member.
 
     This server must have executed or received every transaction of every member.
-    The caller must first lock the accounts of all members that may still be in the old group. Lock them here and on
-    each server that joins. Otherwise an old primary could reconnect and count these servers as part of the old group.
+    Some members may still be in the old group. The caller must first lock their accounts, both on this
+    server and on each server that joins. Otherwise an old primary could reconnect and count these servers
+    as part of the old group.
 
-    A failed call may still bootstrap the group. So wait for this mysqld to exit before you bootstrap another server."""
+    A failed call may still bootstrap the group. So wait for this mysqld to exit before you bootstrap
+    another server."""
     if _must_start(conn, timeout=timeout):
         with _bootstrapping(conn, timeout=timeout):
             _start(conn, account, timeout=timeout)
@@ -245,7 +247,7 @@ def join(conn: Connection, account: GroupAccount, *, clone: bool = False, timeou
 def prove_commit(endpoint: Endpoint, *, timeout: float) -> None:
     """Commit an empty transaction on a primary. Raises MySQLError on failure.
 
-    `read_view` cannot prove that commits work: an expelled member that reconnects sees a full group for seconds."""
+    `read_view` cannot prove that commits work. If an expelled member reconnects, it briefly still sees all members."""
     with connect(endpoint, connect_timeout=timeout, timeout=timeout) as conn:
         never_wait(conn)
         conn.execute(EMPTY_TRANSACTION, timeout=timeout)

@@ -55,10 +55,10 @@ def changed(settings: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def restore(conn: Connection, settings: Collection[str], persisted: Collection[str], *, timeout: float) -> None:
-    """Give `settings` their safe values, and run RESET PERSIST for `persisted`.
+    """Set each of `settings` to its safe value. Run RESET PERSIST for `persisted`.
 
-    `settings`: names from IN_FORCE, or super_read_only. Raises LockWaitTimeout if a running statement blocks
-    SET GLOBAL super_read_only = ON. Raises MySQLError for other failures."""
+    The constant IN_FORCE lists the safe values. For super_read_only, the safe value is ON.
+    Raises LockWaitTimeout if a running statement blocks super_read_only, and MySQLError for other failures."""
     for name in settings:
         if name != "super_read_only":
             conn.execute(f"SET GLOBAL {name} = {IN_FORCE[name]}", timeout=timeout)

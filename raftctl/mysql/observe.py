@@ -1,12 +1,11 @@
 """Observe a mysqld in two round trips, and return a `MySQLObservation`.
 
-This runs twice a second on every member and must be cheap. It reads only system variables and performance_schema, which
-takes no locks and under a millisecond of CPU. Each row is a single JSON column, because PyMySQL takes longer to read
-the description of a column than its value.
+This runs twice a second, so it must be cheap. It reads only system variables and performance_schema,
+without locks. The queries pack all values into one JSON column, because PyMySQL is slow with many columns.
 
-A statement like CREATE USER locks the privilege tables while it waits for an acknowledgement. That blocks observations
-and all logins. A disconnected replica cannot log in to acknowledge the statement, so the server is stuck for ever.
-raftctl then treats the server as unresponsive and fences it, which is intended."""
+These queries hang while a statement like CREATE USER waits for an acknowledgement.
+That statement locks the privilege tables, so nobody can log in. A disconnected replica then cannot
+reconnect to send the acknowledgement, and mysqld hangs for ever. raftctl fences such a mysqld on purpose."""
 
 from __future__ import annotations
 
@@ -139,7 +138,6 @@ def _query(conn: Connection, sql: str, timeout: float | None) -> list[Row]:
 
 
 def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], settings: Row) -> MySQLObservation:
-    """Convert what the queries return into an observation. Pure."""
     status = {row["name"]: row["value"] for row in status_rows}
     executed = GTIDSet.parse(settings["gtid_executed"])
     received = GTIDSet.parse(channel_rows[0]["gtid_received"] or "")

@@ -1,4 +1,4 @@
-"""Sync the relay log. It holds received transactions that are not applied yet."""
+"""Flush the relay log to disk. It holds received transactions that are not applied yet."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Start, stop and redirect the replication of one server (rules R3 and R5).
+"""Start, stop and redirect the replication of one server (rules R3, R5 in ARCHITECTURE.md).
 
-Each function verifies its result before it returns. `timeout` (seconds) limits each statement, and then the wait for
-its result."""
+Each function verifies its result before it returns. Each statement and each wait may take `timeout` seconds."""
 
 from __future__ import annotations
 
@@ -92,7 +91,7 @@ def receiver_state(conn: Connection) -> str:
 
 
 def applier_state(conn: Connection) -> str:
-    """Return ON or OFF; OFF also without a source."""
+    """Return ON or OFF. A server that has no replication source counts as OFF."""
     query = "SELECT SERVICE_STATE FROM performance_schema.replication_applier_status WHERE CHANNEL_NAME = ''"
     return conn.scalar(query) or "OFF"
 
@@ -169,7 +168,7 @@ def forget_source(conn: Connection, *, timeout: float) -> None:
 
 
 def end_replication(conn: Connection, *, timeout: float) -> None:
-    """Stop receiving and applying at once, see `end_applier`. Raises NotVerified."""
+    """Kill the applier with `end_applier`, then stop replication. Raises NotVerified."""
     end_applier(conn, timeout=timeout)
     stop_replica(conn, timeout=timeout)
 

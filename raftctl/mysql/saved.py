@@ -31,7 +31,7 @@ class Saved(msgspec.Struct, frozen=True):
 
 @contextlib.contextmanager
 def new_copy(directory: Path, name: str) -> Iterator[BinaryIO]:
-    """Create the file `name` in `directory`, for a copy of transactions that will be removed.
+    """Create a file to back up transactions before raftctl removes them from a server.
 
     The file appears, synced to disk, only if the `with` block ends without an error. Raises OSError."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -36,12 +36,12 @@ FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_sourc
 
 
 def become_source(conn: Connection, required_acks: int, *, spare: Collection[int], timeout: float) -> None:
-    """Make every commit wait for `required_acks` (1 or more) replicas.
+    """Make every commit wait for `required_acks` replicas. For 0, use `stop_waiting`.
 
-    The new count also applies to waiting commits, so a lower count can release them. For 0, use `stop_waiting`.
-    Rule R6: record a lower count in the Raft log before this call, and a higher count after it.
-    To raise the count, this function first kills the other sessions of `conn`'s account: one of them might still set a
-    lower count. `spare`: thread ids not to kill. Raises NotVerified."""
+    A lower count can release commits that already wait. So write a lower count to the Raft log before this
+    call, and a higher count after this call (rule R6). Raises NotVerified.
+    Before it increases the count, this function kills the other sessions of `conn`'s account, except the
+    thread ids in `spare`. Otherwise a delayed SET from an old session could lower the count again."""
     assert required_acks >= 1, required_acks
     state = conn.query(_SOURCE_STATE, timeout=timeout)[0]
     if required_acks > _waits_for(state):
@@ -63,7 +63,7 @@ def become_source(conn: Connection, required_acks: int, *, spare: Collection[int
     if state | {"in_force": 1} != wanted:
         raise NotVerified(f"{conn.endpoint}: semi-sync is {state}, wanted {wanted}")
     if state != wanted:
-        conn.wait_until("semi-sync to be in force", lambda: _status(conn, "source_status") == "ON", timeout)
+        conn.wait_until("semi-sync to be active", lambda: _status(conn, "source_status") == "ON", timeout)
 
 
 def _set_up_source(conn: Connection, required_acks: int, *, timeout: float) -> None:
@@ -80,15 +80,15 @@ def _set_up_source(conn: Connection, required_acks: int, *, timeout: float) -> N
 def _has_fallen_back(state: Row) -> bool:
     """Whether the source has fallen back to asynchronous replication.
 
-    That happens if somebody has set a shorter rpl_semi_sync_source_timeout and it expires. Then no commit waits until a
-    replica has caught up."""
+    That happens if somebody has shortened rpl_semi_sync_source_timeout and the timeout expires.
+    MySQL returns to semi-sync only when a replica has caught up."""
     return bool(state["enabled"] and not state["in_force"])
 
 
 def _end_fallback(conn: Connection, *, timeout: float) -> None:
     """Return from asynchronous to semi-synchronous replication at once.
 
-    Afterwards, commits wait for more acknowledgements than there are replicas. The caller must set the real count."""
+    This sets the acknowledgement count so high that no commit can finish. The caller must then set the real count."""
     # With this count, MySQL cannot return to semi-sync by itself between the check and the SET below.
     _set_up_source(conn, UNREACHABLE_ACKS, timeout=timeout)
     if _has_fallen_back(conn.query(_SOURCE_STATE, timeout=timeout)[0]):
@@ -131,7 +131,7 @@ def stop_waiting(conn: Connection, *, timeout: float) -> None:
 def source_off_if_idle(conn: Connection, *, timeout: float) -> bool:
     """Turn rpl_semi_sync_source_enabled off if the server is read-only and no commit waits.
 
-    A waiting client would otherwise get OK without a replica's acknowledgement.
+    Turning it off while a commit waits would give the client an OK without a replica's acknowledgement.
     Returns whether the setting is off now. Takes up to a second."""
     # Check read_only too: super_read_only already reads ON while its SET GLOBAL still waits for a commit.
     state = conn.query(

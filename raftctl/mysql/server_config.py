@@ -58,9 +58,9 @@ def member_settings(
         Setting("binlog_expire_logs_seconds", "604800", "a member that was away for a week still catches up"),
         # replication
         Setting("relay_log", "relay-bin", "a fixed name: the default contains the host's name"),
-        Setting("sync_relay_log", "1", "an acknowledgement survives the replica's crash (rule R2)"),
+        Setting("sync_relay_log", "1", "an acknowledged write survives a crash of the replica (rule R2)"),
         Setting("relay_log_recovery", "OFF", "ON discards received transactions at a start (rule R2)"),
-        Setting("replica_parallel_workers", "16", "a replica must keep up: with 4 it is slower than 10 clients"),
+        Setting("replica_parallel_workers", "16", "4 workers cannot keep up with 10 clients that write"),
         Setting("replica_preserve_commit_order", "ON", "no gaps in the transactions that a replica has executed"),
         Setting("replica_net_timeout", "5", "a replica connects again if its source is silent for 5 seconds"),
         # semi-sync
@@ -80,7 +80,7 @@ def member_settings(
         Setting(
             "rpl_semi_sync_replica_enabled",
             "OFF",
-            "after a start it acknowledges nothing until its controller finds it in the sync set (rule R6)",
+            "after a start, mysqld acknowledges no writes until its controller allows that (rule R6)",
         ),
     ]
     if in_group:
@@ -98,11 +98,10 @@ def member_settings(
 
 
 def render(settings: Iterable[Setting], overrides: Mapping[str, str] | None = None) -> str:
-    """Return an option file with a `[mysqld]` section.
+    """Return the text of an option file with a `[mysqld]` section.
 
-    The reason for a setting is a comment above its line. `overrides` replace values by name. Names that are not among
-    the settings are appended.
-    """
+    Each setting's `why` is written as a comment above the setting.
+    An entry in `overrides` replaces the value of the setting with that name, or adds a new setting."""
     left = dict(overrides or {})
     lines = ["[mysqld]"]
     for setting in settings:

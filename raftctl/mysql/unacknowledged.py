@@ -65,9 +65,9 @@ class ServerFiles(msgspec.Struct, frozen=True):
 
 
 def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
-    """Ask a running server for its files.
+    """Ask a running mysqld for the paths of its files, and find its Linux user id.
 
-    Returns None for a TCP connection, where the user id of mysqld is unknown. Raises MySQLError."""
+    Returns None for a TCP connection, because only a unix socket reveals that id. Raises MySQLError."""
     owner = conn.server_user()
     if owner is None:
         return None
@@ -92,7 +92,7 @@ def directories_of(files: ServerFiles) -> tuple[Path, ...]:
 
 
 class NotCutReason(enum.StrEnum):
-    """Why the unacknowledged transactions are not cut off."""
+    """Why the unacknowledged transactions are not removed from the binary log."""
 
     NOTHING_LACKS = "nothing-lacks"  # the new primary has everything
     CLEAN_SHUTDOWN = "clean-shutdown"  # nothing is prepared, so nothing would be rolled back
@@ -106,7 +106,7 @@ class NotCutReason(enum.StrEnum):
 
 
 class NotCut(RaftctlError):
-    """The unacknowledged transactions were not cut off. `reason` says why."""
+    """The unacknowledged transactions were not removed from the binary log. `reason` says why."""
 
     def __init__(self, reason: NotCutReason, text: str) -> None:
         super().__init__(text)
@@ -133,7 +133,7 @@ def last_file(files: ServerFiles) -> Path:
 def last_binlog(files: ServerFiles) -> Iterator[BinlogFile]:
     """Open the server's last binary log file, to read and truncate it.
 
-    Raises NotCut if the file cannot be read, also later inside the `with` statement."""
+    Raises NotCut if the file cannot be read. A read error inside the `with` block also raises NotCut."""
     try:
         with open_binlog(last_file(files), owner=files.owner, write=True) as binlog:
             yield binlog
@@ -177,10 +177,10 @@ def _text(gtid: Interval) -> str:
 
 
 def save(binlog: BinlogFile, cut: Cut, directory: Path) -> Path:
-    """Write the transactions of a planned cut to a file that mysqlbinlog can read.
+    """Save the transactions that `cut` will remove from the binary log. Return the new file.
 
-    The file is on disk when this returns. Its name is unique, because no GTID is used twice. Saving again changes
-    nothing. Raises NotCut and BinlogError."""
+    mysqlbinlog can read the file, and it is on disk when this function returns. Its name contains a GTID,
+    so the name is unique. A second call changes nothing. Raises NotCut and BinlogError."""
     first = _text(cut.first).replace(":", "-")
     name = f"{binlog.path.name}-at-{cut.offset}-{first}"
     try:
@@ -215,7 +215,7 @@ def renew_uuid(files: ServerFiles) -> None:
 def held_down(files: ServerFiles) -> Iterator[None]:
     """Keep mysqld from starting, by taking InnoDB's lock on the system tablespace.
 
-    If that file is missing, there are no data and nothing is locked. Raises HostError if mysqld runs, and OSError."""
+    Does nothing if that file is missing. Raises HostError if mysqld is running. May also raise OSError."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(FileNotFoundError):
             held = untrusted_files.opened(Path(files.system_tablespace), owner=files.owner, write=True)

@@ -1,8 +1,7 @@
 """Supported server versions, and statements whose names differ between them.
 
-Since 8.0.26 all other statements and variables that raftctl uses have the same names as in 9.x: `CHANGE REPLICATION
-SOURCE TO` (8.0.23), `SHOW REPLICA STATUS` (8.0.22), `rpl_semi_sync_source_*` (8.0.26).
-"""
+raftctl needs MySQL 8.0.26 or later, because it uses these newer names:
+`CHANGE REPLICATION SOURCE TO` (8.0.23), `SHOW REPLICA STATUS` (8.0.22), `rpl_semi_sync_source_*` (8.0.26)."""
 
 from __future__ import annotations
 

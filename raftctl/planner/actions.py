@@ -52,7 +52,7 @@ class FreeApplier(Action, frozen=True):
 
 
 class FreeAccounts(Action, frozen=True):
-    """End client sessions that block statements like ALTER USER, such as a backup."""
+    """End client sessions (usually backups) that block statements like ALTER USER."""
 
 
 class FreeWriters(Action, frozen=True):
@@ -62,7 +62,7 @@ class FreeWriters(Action, frozen=True):
 
 
 class EndQueries(Action, frozen=True):
-    """End client statements that use a table and so block StopWriting."""
+    """Kill client statements that use a table. They can prevent mysqld from becoming read-only."""
 
 
 class ForgetSource(Action, frozen=True):
@@ -93,7 +93,7 @@ class SetAcknowledging(Action, frozen=True):
 class BecomeSource(Action, frozen=True):
     """Make commits on this server wait for `acks` semi-sync acknowledgements.
 
-    `acks = 0` also releases all waiting commits. The leader orders 0 only if writes may succeed without any replica."""
+    `acks = 0` also releases all waiting commits. It is used only if the settings allow writes without a replica."""
 
     acks: int
 
@@ -122,7 +122,7 @@ class KeepAccounts(Action, frozen=True):
 class EnableWrites(Action, frozen=True):
     """Make mysqld writable, but only if commits will wait for `acks` acknowledgements.
 
-    The check and the change use the same session. A restart between them would turn semi-sync off unnoticed."""
+    One session does both steps. Otherwise mysqld could restart after the check, with semi-sync turned off."""
 
     acks: int
 
@@ -141,13 +141,14 @@ class DisableOfflineMode(Action, frozen=True):
 
 
 class StopWriting(Action, frozen=True):
-    """Become read-only after the running commits are acknowledged; verify that none runs.
+    """Make mysqld read-only, and verify that all running commits have finished.
 
-    Clients stay connected. `super_read_only` reads ON while SET GLOBAL still waits, so its value alone is no proof."""
+    Clients stay connected. It is not enough to check `super_read_only`:
+    MySQL already shows it as ON while SET GLOBAL is still waiting for a commit."""
 
 
 class Fence(Action, frozen=True):
-    """Stop all writes at once, with the fencing steps of rule R8."""
+    """Stop all writes at once. ARCHITECTURE.md lists the steps under rule R8."""
 
     why: str
 

@@ -21,7 +21,7 @@ from raftctl.planner.view import ClusterView
 
 
 class MysqldRules(Protocol):
-    """The decisions of a controller about its own mysqld, and what it reports."""
+    """The rules by which a controller manages its own mysqld and reports on it."""
 
     needs_lease: bool
     is_mysql_group: bool  # the members form a MySQL group: they need its plugin and privileges
@@ -42,7 +42,7 @@ class MysqldRules(Protocol):
 
 
 class EngineRules(MysqldRules, ForceRules, Protocol):
-    """All decisions of a replication engine. The packages `semi_sync` and `group` make them."""
+    """The interface of a replication engine. The packages `semi_sync` and `group` implement it."""
 
     @property
     def membership_rules(self) -> Membership: ...

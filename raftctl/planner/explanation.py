@@ -1,4 +1,4 @@
-"""The answer of `raftctl explain`: what the loss of a member would cause. The same for all engines."""
+"""The answer of `raftctl explain`: what would happen if a member were lost."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def candidate(name: str, refusal: Refusal | None) -> Candidate:
 
 
 def cannot_explain(state: ClusterState, member: str) -> Refusal | None:
-    """Return why the loss of `member` cannot be explained now, else None."""
+    """Return why raftctl cannot predict now what happens if `member` fails, else None."""
     if refusal := not_now(state):
         return refusal
     if member not in state.members:
@@ -50,7 +50,7 @@ def cannot_explain(state: ClusterState, member: str) -> Refusal | None:
 
 
 def votes_without(state: ClusterState, view: ClusterView, member: str) -> tuple[int, int, int]:
-    """Return three counts: all voters, answering voters except `member`, votes needed."""
+    """Return three counts: all voters, reachable voters other than `member`, and votes needed."""
     voters = view.voters or tuple(state.members)
     left = [m for m in voters if m != member and view.report(state, m) is not None]
     return len(voters), len(left), len(voters) // 2 + 1

@@ -33,7 +33,7 @@ class ForceReason(enum.StrEnum):
 
 
 class ForceRefusal(msgspec.Struct, frozen=True):
-    """Why a forced membership is refused. `member` is "" if it concerns the cluster."""
+    """Why `force-members` is refused. `member` is "" if the reason concerns the whole cluster."""
 
     reason: ForceReason
     text: str
@@ -64,13 +64,13 @@ class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_up(self) -> bool:
-        """Whether the controller, SSH and mysqld (except on a witness) all answered."""
+        """Whether the controller, SSH and mysqld (if the member has one) all answered."""
         is_witness = self.facts is not None and self.facts.report.mysql is None
         return self.facts is not None and not self.host_error and (is_witness or self.mysql is not None)
 
     @property
     def answers(self) -> tuple[str, ...]:
-        """The ways in which this member answered."""
+        """Which of "API", "MySQL" and "SSH" answered on this member."""
         ways = {"API": self.facts is not None, "MySQL": self.mysql_answers, "SSH": not self.host_error}
         return tuple(way for way, answered in ways.items() if answered)
 
@@ -99,10 +99,10 @@ class ForcePlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ForceRules(Protocol):
-    """The rules of a forced membership that depend on the replication engine."""
+    """The rules of `raftctl force-members` that depend on the replication engine."""
 
     def hears_mysqld(self, seen: MySQLObservation, address: str) -> str:
-        """Describe a survivor's connection to the mysqld at `address`, "" if it has none."""
+        """Describe how the server `seen` is connected to `address`. Return "" if it is not."""
 
     def continues_by_itself(self, state: ClusterState, reports: Mapping[str, MemberReport]) -> bool:
         """Whether the members recover without an operator once Raft has a majority.
@@ -122,9 +122,9 @@ def judge_force(
     target: str = "",
     may_fence: bool = False,
 ) -> ForcePlan | list[ForceRefusal]:
-    """Plan a forced membership, or say why it is refused.
+    """Return a plan that shrinks the cluster to `survivors`, or the reasons to refuse.
 
-    `members` come from the inventory, and each has an entry in `probes`. `target`: the requested primary."""
+    `members` come from the inventory, and each has an entry in `probes`. `target` is the requested primary."""
     answers = [facts for name in sorted(survivors) if (facts := probes[name].facts)]
     states = [facts.state for facts in answers]
     newest = max(states, key=lambda state: (state.incarnation, state.version), default=ClusterState())
@@ -202,17 +202,17 @@ def _current_report(found: SurvivorProbe) -> MemberReport | None:
 def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | None) -> bool:
     """Whether `name` is a primary that still accepts writes.
 
-    Such a survivor must stay the primary. Other members may lack its latest writes. Also, promoting another member
-    would give two writable primaries for some seconds."""
+    `force-members` must keep such a member as the primary, because other members may lack its latest writes.
+    Also, promoting another member would give two writable primaries for some seconds."""
     if seen is None or seen.group is None:
         return seen is not None and seen.accepts_writes and name == (state.primary or state.previous_primary)
     return seen.group.is_primary and seen.group.has_majority
 
 
 def _has_rival(state: ClusterState, probes: Mapping[str, SurvivorProbe], excluded: Iterable[str]) -> bool:
-    """Whether somebody ran a competing `raftctl force-members` that kept an excluded member.
+    """Whether another `force-members` has put an excluded member in a separate cluster.
 
-    The cluster is then split, and both parts may accept writes. Even a majority needs `force-members` to end this."""
+    Both clusters may then accept writes. So `force-members` is needed, even if this cluster has a majority."""
     others = [found.facts.state for m in excluded if (found := probes.get(m)) and found.facts]
     return any(other.incarnation >= state.incarnation and other.branch != state.branch for other in others)
 
@@ -226,14 +226,14 @@ def _may_become_primary(members: Mapping[str, Member], name: str, target: str) -
 
 
 def _uninitialized(answers: Iterable[MemberFacts]) -> ForceRefusal:
-    """Return the refusal for survivors that have no cluster state."""
+    """Explain that `force-members` cannot run because no surviving member has a cluster state."""
     text = "the survivors belong to no cluster: run `raftctl bootstrap` to create one"
     # A controller that knows no voters waits for a copy of the Raft log, not for bootstrap.
     if waiting := [facts.node for facts in answers if not facts.raft.voters]:
         text = (
-            f"no copy of the cluster's log has reached {', '.join(waiting)} yet. Start the other hosts that the last "
-            "attempt named: one of them has it. If it is lost for good, see docs/majority-lost.md (A host fails "
-            "while the command runs)"
+            f"the Raft log has not reached {', '.join(waiting)} yet. Start the other hosts that you named in the last "
+            "`force-members` command: one of them has the log. If that host is permanently lost, see "
+            "docs/majority-lost.md (A host fails while the command runs)"
         )
     return ForceRefusal(ForceReason.NOT_INITIALIZED, text)
 
@@ -264,9 +264,9 @@ def _unfit_survivors(
 
 
 def _unsound(data: Mapping[str, SurvivorProbe], names: Iterable[str]) -> Iterable[ForceRefusal]:
-    """Return a refusal for each of `names`: its data are damaged, or its CLONE is unfinished.
+    """Explain why the members in `names` cannot become the primary.
 
-    The operator can accept damaged data with `--to`, but never an unfinished CLONE."""
+    Each has damaged data or an unfinished CLONE. With `--to`, the operator can accept only damaged data."""
     for name in names:
         why = f"InnoDB of {name} reports damaged data: {data[name].damage}; to use it anyway: `--to {name}`"
         if data[name].is_half_copied:
@@ -279,15 +279,15 @@ def _better_but_damaged(chosen: str, held: Mapping[str, GTIDSet], damaged: Itera
     for name in damaged:
         if name in held and (alone := held[name] - held[chosen]):
             why = (
-                f"{chosen} lacks {alone.count()} transactions of {name}, whose InnoDB reports damaged data: "
-                f"`--to {chosen}` continues without them, `--to {name}` with the damaged data"
+                f"{chosen} lacks {alone.count()} transactions of {name}, but InnoDB of {name} reports damaged data. "
+                f"`--to {chosen}` continues without these transactions. `--to {name}` continues with the damaged data"
             )
             yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
 
 
 def _damages(target: str, damaged: Mapping[str, str]) -> Iterable[str]:
     for name, said in damaged.items():
-        what = "what cannot be read there is lost" if name == target else f"it is rebuilt from {target}"
+        what = "any unreadable data will be lost" if name == target else f"it is rebuilt from {target}"
         yield f"InnoDB of {name} reports damaged data ({said}): {what}"
 
 
@@ -300,7 +300,7 @@ def _strangers(state: ClusterState, survivors: Collection[str]) -> Iterable[Forc
 
 
 def _voters(probes: Mapping[str, SurvivorProbe], survivors: Collection[str]) -> tuple[str, ...]:
-    """Return the voters from the survivors' newest log, () if none knows them."""
+    """Return the voters in the newest Raft log of the `survivors`, or () if no log names any."""
     told = [facts for name in survivors if (facts := probes[name].facts) and facts.raft.voters]
     newest = max(told, key=lambda f: (f.state.incarnation, f.raft.term, f.raft.log_index), default=None)
     return newest.raft.voters if newest else ()
@@ -318,7 +318,7 @@ def _not_needed(
         text = f"{len(survivors)} of {len(members)} members are a majority: they continue without this command"
         yield ForceRefusal(ForceReason.NOT_NEEDED, text)
     elif is_done and voters and set(voters) <= set(survivors):
-        text = "the survivors accept writes, and have all votes: they continue without this command"
+        text = "this command is not needed: the survivors accept writes, and they are the only voters"
         yield ForceRefusal(ForceReason.NOT_NEEDED, text)
 
 
@@ -343,7 +343,7 @@ def _excluded_that_answer(
         for survivor in sorted(survivors):
             if why := _hears(rules, probes[survivor], members[name]):
                 yield ForceRefusal(
-                    ForceReason.EXCLUDED_ANSWERS, f"{name} does not answer here, but {survivor} {why}", name
+                    ForceReason.EXCLUDED_ANSWERS, f"this command cannot reach {name}, but {survivor} {why}", name
                 )
 
 
@@ -354,10 +354,10 @@ def _hears(rules: ForceRules, survivor: SurvivorProbe, member: Member) -> str:
 
 
 def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[str, GTIDSet]) -> str:
-    """Choose the new primary: a survivor that has all transactions of the others.
+    """Choose the new primary: a member that has all transactions in `held`.
 
-    If there is none, prefer a member that has `state.required_gtids`; without those, its data are gone or outdated.
-    Next prefer the old primary, and then the member with the most transactions."""
+    If there is none, prefer a member with `state.required_gtids`. A member without these GTIDs has lost data
+    or is outdated. Next prefer the old primary, and then the member with the most transactions."""
     primary = state.primary or state.previous_primary
     complete = [m for m in held if all(other <= held[m] for other in held.values())]
     if complete:
@@ -366,7 +366,7 @@ def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[st
 
 
 def _known(state: ClusterState, probes: Mapping[str, SurvivorProbe], survivors: Collection[str]) -> GTIDSet:
-    """Return all transactions that the survivors know to have existed in the cluster."""
+    """Return all known transactions of the cluster, even those that no survivor has."""
     sets = [state.required_gtids]
     sets += [facts.primary_held for name in survivors if (facts := probes[name].facts)]
     sets += [seen.holds for found in probes.values() if (seen := found.mysql)]
@@ -380,13 +380,13 @@ def _losses(
         yield f"{target} lacks {missing.count()} transactions that are known to have existed: {missing}"
     for other in held:
         if other != target and (alone := held[other] - held[target]):
-            yield f"{alone.count()} transactions of {other} that {target} lacks: {other} is rebuilt without them"
+            yield f"{other} has {alone.count()} transactions that {target} lacks. {other} is rebuilt without them"
     primary = state.primary or state.previous_primary
     reporters = [m for m in state.sync_set if m in held and m != primary and not state.lost_data(m, held[m])]
     if target == primary and state.required_gtids <= held[target]:
         yield (
-            f"{target} was the primary of epoch {state.epoch} and has all that it acknowledged; if the lost members "
-            "continued without it, what a later primary acknowledged is lost"
+            f"{target} was the last known primary and has every write that it acknowledged. "
+            "If the lost members chose a newer primary, the writes on that primary are lost"
         )
     elif (
         rules.proves_all_acknowledged(state, reporters)
@@ -394,9 +394,9 @@ def _losses(
         and state.required_gtids <= held[target]  # older acknowledged writes may exist only where the primary had them
         and all(held[m] <= held[target] for m in reporters)
     ):
-        yield f"the survivors have all that was acknowledged in epoch {state.epoch}; writes of later epochs are lost"
+        yield f"the survivors have every write that {primary} acknowledged. Writes on any newer primary are lost"
     else:
-        yield f"writes that {primary} acknowledged and no survivor received are lost; their number is unknown"
+        yield f"the survivors may lack acknowledged writes of {primary}. These are lost; their number is unknown"
 
 
 # --- what `status` says -----------------------------------------------------------------------------
@@ -410,10 +410,10 @@ def continue_without(state: ClusterState, view: ClusterView, missing: Collection
     is_new = view.listening_seconds < state.settings.silence_deadline
     if is_new or not {*survivors} & {*state.data_members} or any(view.up(state, m) for m in missing):
         return ""
-    return f". If it is lost for good: `raftctl force-members {' '.join(survivors)}`"
+    return f". If a missing host is permanently lost, run `raftctl force-members {' '.join(survivors)}`"
 
 
 def choose_data(state: ClusterState) -> str:
-    """Suggest `force-members --to`, for when no member has all transactions."""
+    """Return a hint for an error message: the user must choose which member's data to keep."""
     command = f"raftctl force-members {' '.join(sorted(state.members))} --to NAME"
-    return f". Choose the member whose data continue: `{command}`"
+    return f". Choose the member whose data you want to keep: `{command}`"

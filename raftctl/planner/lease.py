@@ -47,28 +47,28 @@ class Lease:
         return max(0.0, self._until - now) if epoch == self._epoch else 0.0
 
     def left(self, now: float) -> float:
-        """Return the seconds until the lease ends, even if the primary has changed since."""
+        """Return the seconds until the lease ends. Ignore any change of primary."""
         return max(0.0, self._until - now)
 
     def is_over(self, now: float, *, ttl: float) -> bool:
-        """Whether no lease is left, so that a writable mysqld must be fenced.
+        """Whether the lease (the permission to write) has ended. If so, mysqld must be fenced.
 
-        The controller's previous process may have held a lease. So a new process first waits one `ttl` for a grant."""
+        Always False for `ttl` seconds after the controller starts: a lease from before may still be valid."""
         return now >= self._until and now - self._started >= ttl
 
     def next_check(self, now: float) -> float:
-        """Return after how many seconds to call `is_over` again."""
+        """Return the seconds to wait before the next call of `is_over`."""
         return min(self.left(now) or _CHECK_SECONDS_MIN, _CHECK_SECONDS_MAX)
 
 
 def may_be_granted(state: ClusterState, report: MemberReport, *, contact_age: float) -> bool:
     """Whether the leader may answer this report with a lease (permission to accept writes).
 
-    The sender must be the primary, and must know the latest change of primary. Exception: during a switchover the old
-    primary gets the lease, to finish its writes.
+    The sender must be the primary, and must know about the latest change of primary.
+    Exception: during a switchover, the old primary gets the lease so that it can finish its writes.
+    A majority must have answered the leader recently. `contact_age` says how many seconds ago.
 
-    The leader also needs a recent answer from a majority: `contact_age` is that answer's age in seconds.
-    The caller's `state` must include all that earlier leaders committed, or it could name a former primary."""
+    `state` must include every decision of earlier leaders. Otherwise a former primary could get the lease."""
     holder = state.previous_primary if state.phase is Phase.SWITCHOVER else state.primary
     return report.member == holder and report.epoch == state.epoch and contact_age <= state.settings.election_timeout
 

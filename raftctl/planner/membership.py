@@ -48,11 +48,11 @@ class RequestSwitchover(Protocol):
 class Membership:
     """The rules for changing members. Semi-sync and Group Replication each have one instance.
 
-    `circle`: the name in messages for the members that hold acknowledged writes: "the sync set" or "the group".
+    `circle`: the text "the sync set" (semi-sync) or "the group", for use in messages.
     `request_switchover`: makes another member the primary, if the primary is being removed.
-    `may_retire`: whether a member is no longer needed to acknowledge writes, and may become an async replica.
-    `admit`: returns the command that lets an excluded member replicate again, None if that is not safe.
-    `refuse_removal`, `refuse_rebuild`: return a refusal if writes cannot go on without the member, else None."""
+    `may_retire`: whether a member may become an async replica, because commits no longer need it.
+    `admit`: returns the command that lets an excluded member replicate again, or None if that is unsafe.
+    `refuse_removal`, `refuse_rebuild`: return a refusal if writes need the member, otherwise None."""
 
     circle: str
     request_switchover: RequestSwitchover
@@ -64,9 +64,9 @@ class Membership:
     # --- the leader's next step ------------------------------------------------------------------------
 
     def advance(self, state: ClusterState, view: ClusterView) -> Step | Reshape | list[Refusal] | None:
-        """Return the next step of a membership change, or why it waits.
+        """Return the next step of a membership change, the reasons why it must wait, or None.
 
-        Return None if no step is due. For example, a member that is being removed must first stop acknowledging."""
+        None means that there is nothing to do now."""
         if state.phase is not Phase.STEADY and not (state.phase is Phase.PROMOTING and state.is_short_of_replicas()):
             return None
         for member, uuid in state.rebuilds.items():  # a promotion may wait for this replica
@@ -148,7 +148,9 @@ class Membership:
         priority: int | None = None,
         by: str,
     ) -> SetMember | list[Refusal]:
-        """Change a member's role, zone or priority. An empty list: nothing to change."""
+        """Return the command that sets a member's role, zone or priority.
+
+        Return an empty list if the member already has these values."""
         if refusal := _not_steady(state) or _unknown(state, name) or self._role_refused(state, view, name, role):
             return [refusal]
         member = state.members[name]
@@ -172,7 +174,7 @@ class Membership:
             return None
         if MemberRole.WITNESS in (role, member.role):
             text = f"{name} is {_called(member.role)}: to become {role}, its host must be set up again"
-            hint = f"`raftctl member remove {name}`, raftctl_role: {role} in the inventory, `raftctl member add {name}`"
+            hint = f"run `raftctl member remove {name}`, set raftctl_role: {role}, then run `raftctl member add {name}`"
             return Refusal(Reason.INVALID_ROLE, text, name, hint)
         if role is MemberRole.DATA:
             return _silent(state, view, name) or _errant(state, view, name)
@@ -223,7 +225,7 @@ class Membership:
         if name in state.locked:
             if lifted := self.admit(state, view, name):
                 return msgspec.structs.replace(lifted, by=by)
-            text = f"{name} may not replicate yet: {report.note or f'it leaves {self.circle}'}"
+            text = f"{name} is not allowed to replicate yet: {report.note or f'it leaves {self.circle}'}"
             return [Refusal(Reason.LOCKED_OUT, text, name)]
         if _follows(state, view, name):
             return []
@@ -274,7 +276,7 @@ class Membership:
         return tuple(lines)
 
     def _departure(self, name: str) -> str:
-        return f"{name} leaves {self.circle}; the others then hold everything that it acknowledged"
+        return f"{name} leaves {self.circle}; the other members then have every write that {name} acknowledged"
 
     def _steps_of_setting(self, state: ClusterState, wanted: SetMember) -> tuple[str, ...]:
         name, member = wanted.member, state.members[wanted.member]
@@ -292,7 +294,9 @@ class Membership:
 
 
 def _is_rebuilt(state: ClusterState, view: ClusterView, member: str, old_uuid: str) -> bool:
-    """Whether the rebuild is done: the server UUID is new, and a sync set member replicates."""
+    """Whether the member's rebuild is done: its mysqld has a new server UUID.
+
+    If the member may acknowledge writes, it must also replicate again."""
     report = view.up(state, member)
     seen = report.observation if report else None
     is_new = seen is not None and seen.server_uuid != old_uuid
@@ -423,4 +427,4 @@ def _called(role: MemberRole) -> str:
 
 def _warning(voters: int) -> str:
     failures = (voters - 1) // 2
-    return "" if voters % 2 else f" ({voters} voters tolerate no more failures than {voters - 1}: {failures})"
+    return "" if voters % 2 else f" ({voters} voters are no safer than {voters - 1}: either way, {failures} may fail)"

@@ -1,9 +1,8 @@
 """What one controller remembers about its mysqld between two observations.
 
-`observed` takes an observation, decides, and builds the report for the other controllers. The caller executes the plan,
-one action at a time, and reports each result with `done` or `failed`. This module has no threads, connections or clock,
-so the simulated controllers use the same class.
-"""
+The caller passes each observation to `Memory.observed()`, which returns a plan and updates the report
+for the other controllers. The caller runs the plan's actions one by one. After each action, it calls
+`done()` or `failed()`. This module has no threads, connections or clock, so simulations can use it too."""
 
 from __future__ import annotations
 
@@ -49,10 +48,10 @@ _SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
 class ProbeResult(msgspec.Struct, frozen=True):
-    """The result of one probe of mysqld.
+    """The result of one probe of mysqld. `session` increases with every new connection.
 
-    `observation` is None if mysqld did not answer. `state` is then DOWN, UNRESPONSIVE or UNKNOWN, or None if the answer
-    is only late. `session` increases with every new connection."""
+    If the probe fails, `observation` is None and `state` is DOWN, UNRESPONSIVE or UNKNOWN.
+    Exception: after a timeout, `state` is None if it is too early to declare mysqld UNRESPONSIVE."""
 
     session: int
     observation: MySQLObservation | None = None
@@ -86,7 +85,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
 class Memory:
     """What a controller remembers about its mysqld. Times are monotonic seconds.
 
-    `report` is the latest report for the other members. Only tests pass `rules`, to break a rule on purpose."""
+    `report` is the latest report for the other members. The argument `rules` lets tests break a rule on purpose."""
 
     def __init__(
         self,
@@ -148,18 +147,18 @@ class Memory:
         return plan
 
     def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
-        """Return the action that fences or kills an unresponsive mysqld, if one is due.
+        """Return the action that fences or kills this member's mysqld, which does not answer.
 
         With semi-sync, fence the primary. Also fence the previous primary, unless it is a normal replica now.
-        - If no member can replace the primary, wait HANGING_SECONDS first: a kill makes writes wait for crash recovery.
-        - Never fence a starting mysqld. A long relay log delays its first answer, and would do so after each kill.
+        If no member can take over, wait HANGING_SECONDS first: fencing may kill mysqld, and recovery is slow.
+        Never fence a mysqld that is starting: a long relay log can make every start slow.
 
-        With Group Replication, kill mysqld, which then restarts.
-        - Kill the primary after HANGING_SECONDS. Usually the group has replaced it by then.
-        - Kill a member that must stay out of the group (`state.locked`) at once.
-        - In a failover, kill at once. Wait HANGING_SECONDS before a second kill, because mysqld may start slowly.
-          Exception: never kill the failover's target. Some writes may be only in its memory. Also, a kill while it
-          leaves its group could let the other member accept writes."""
+        With Group Replication, kill mysqld so that it restarts. There are three cases:
+        - This member is the primary, and mysqld has not answered for HANGING_SECONDS.
+        - This member must stay out of the group (`state.locked`).
+        - A failover is promoting another member. After one kill, allow mysqld HANGING_SECONDS to start.
+        A failover does not kill the member that it promotes: some writes may be only in that member's memory.
+        Also, in a group of two, such a kill could let the other member accept writes."""
         hangs = known.unanswered_seconds >= HANGING_SECONDS
         if rules.needs_lease:
             is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)

@@ -11,7 +11,7 @@ _SHARE: Final = 0.05
 
 
 class Pace:
-    """Chooses the pause between observations of mysqld. Times are monotonic seconds."""
+    """Chooses how long to wait between two observations of mysqld."""
 
     def __init__(self) -> None:
         self._situation: object = None

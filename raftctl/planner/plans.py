@@ -1,4 +1,4 @@
-"""The results of decisions, and the facts that a controller decides on."""
+"""Data types for the planner's input and for its decisions."""
 
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ class Verdict(msgspec.Struct, frozen=True):
 class LocalContext(msgspec.Struct, frozen=True):
     """What the controller knows besides the cluster state and the observation.
 
-    `confirmed`: since this process started, it has caught up with the log of a leader that has a majority.
+    `confirmed`: after its last start, this controller has caught up with the log of a leader that has a majority.
     `lease_valid`: this member has the leader's time-limited permission to accept writes (rule R7).
-    `proofs`: what the controller's earlier actions have verified about this mysqld.
-    `commits_stalled`: the same commits have been waiting for acknowledgements for a while. In a MySQL group: commits
-        wait on the primary, although the primary reaches all members.
+    `proofs`: facts about this mysqld that the controller has already verified, such as which accounts are locked.
+    `commits_stalled`: the same commits have been waiting for acknowledgements for a while. In a MySQL group: the
+        primary's commits hang, although it reaches all members.
     `group_stalled`: the primary of a MySQL group reaches all members, but cannot commit even an empty transaction.
     `replica_connected`: another replica that can acknowledge has connected while commits were waiting.
     `held_up`: the applier makes no progress although it has work, or the last action timed out waiting for a lock.
     `retry_applier`: the applier stopped with an error, and it is time to start it again.
     `stays_closed`: this primary of a MySQL group stays read-only, although it has nothing left to apply.
-    `just_opened`: writes were enabled a moment ago, so clients are about to send the first one.
+    `just_opened`: mysqld became writable a moment ago, so the first write is expected soon.
     `was_super_read_only`: super_read_only was ON in the previous observation.
     `may_join`: it is time for the next attempt to join a MySQL group.
     `accounts_due`: it is time to check again whether all replication accounts exist.
@@ -76,8 +76,8 @@ class LocalContext(msgspec.Struct, frozen=True):
 class LocalPlan(msgspec.Struct, frozen=True):
     """What a controller does with its mysqld now.
 
-    `note`: the current step, or what it waits for, in words. `errant`: transactions that the primary lacks.
-    `needs_rebuild`: why only a CLONE can repair this member. The member must leave the sync set first (rule R6)."""
+    `note`: what the controller is doing or waiting for. `errant`: transactions that the primary lacks.
+    `needs_rebuild`: why this member needs a CLONE. It must stop acknowledging writes first (rule R6)."""
 
     actions: tuple[Action, ...] = ()
     note: str = ""

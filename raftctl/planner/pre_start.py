@@ -1,4 +1,4 @@
-"""The possible answers to the question whether mysqld may start now (rule R9)."""
+"""Answers to the question "May mysqld start now?" (rule R9 in ARCHITECTURE.md)."""
 
 from __future__ import annotations
 

@@ -3,8 +3,8 @@
 `decide_local` depends on these facts. This module has all rules for keeping and forgetting them:
 
 - Each fact is about one mysqld process. A new connection may reach a new process, so it clears all facts.
-- A failed action may be half done. Whatever it should have changed is unknown afterwards.
-- AskPrimary reads the primary's GTIDs. They count only until the next change of primary."""
+- A failed action may be half done. So the controller forgets the facts that this action can change.
+- The action AskPrimary reads the primary's GTIDs. The result is valid until the primary changes."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ class Proofs(msgspec.Struct, frozen=True):
     """What the controller's own actions have verified about mysqld. None means unknown.
 
     An epoch is a number that grows with each change of primary.
-    `session`: the number of the connection to mysqld that these facts belong to. It grows with each connection.
+    `session`: identifies the connection to mysqld. All these facts are valid only for that connection.
     `stopped_epoch`: the epoch in which StopReceiver, StopWriting or LeaveGroup last succeeded.
-    `receiver_epoch`: the epoch in which the receiver was last started. AskPrimary resets it to 0.
+    `receiver_epoch`: the epoch in which the receiver thread was last started. AskPrimary resets it to 0.
     `locked`: the members whose replication accounts are locked on this server.
     `source_acks`: how many acknowledgements a commit waits for.
-    `accounts`: the version of the member list that this server's replication accounts match.
-    `primary_executed`: the primary's GTIDs, as read in `asked_epoch`. Joining a MySQL group resets it to None."""
+    `accounts`: a version of the member list. This server has the replication accounts for that version.
+    `primary_executed`: the primary's GTIDs in epoch `asked_epoch`. Joining a MySQL group resets it to None."""
 
     session: int = 0
     stopped_epoch: int = 0
@@ -55,15 +55,15 @@ class Proofs(msgspec.Struct, frozen=True):
     primary_executed: GTIDSet | None = None
 
     def in_session(self, session: int) -> Proofs:
-        """Return the proofs that count in this session: none if it is a new one."""
+        """Return `self` if the connection to mysqld (`session`) is the same, else an empty `Proofs`."""
         return self if session == self.session else Proofs(session=session)
 
     def in_epoch(self, epoch: int) -> Proofs:
-        """Return a copy that forgets `primary_executed` if the primary has changed since it was read."""
+        """Return a copy without `primary_executed` if the primary (`epoch`) has changed."""
         return self if epoch == self.asked_epoch else replace(self, asked_epoch=epoch, primary_executed=None)
 
     def done(self, action: Action, epoch: int, answer: Answer = None) -> Proofs:
-        """Return the proofs after `action`, decided in `epoch`, has succeeded."""
+        """Return what is known about mysqld after `action` has succeeded."""
         match action:
             case StopReceiver() | StopWriting() | LeaveGroup(kill=False):
                 return replace(self, stopped_epoch=epoch)
@@ -86,7 +86,7 @@ class Proofs(msgspec.Struct, frozen=True):
                 return self
 
     def failed(self, action: Action) -> Proofs:
-        """Return the proofs that still count after `action` failed."""
+        """Return a copy that omits the facts that are uncertain after `action` has failed."""
         match action:
             case LockAccounts() | KeepAccounts():
                 return replace(self, locked=None)

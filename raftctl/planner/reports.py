@@ -101,9 +101,9 @@ def awaits_last_writes(state: ClusterState, me: str, report: MemberReport) -> bo
 
 
 def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
-    """Return the parts of a report whose changes other members must learn at once.
+    """Return the urgent fields of a report. If one changes, the report is sent at once.
 
-    GTID sets change all the time, so they wait for the next report."""
+    GTID sets change all the time, so they wait for the next regular report."""
     mysql = report.mysql
     if mysql is None:
         return (report.version, report.fenced_epoch)

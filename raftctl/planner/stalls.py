@@ -47,9 +47,9 @@ class StalledCommits:
         return self._since is not None and now - self._since >= self._patience
 
     def acks_flushed(self, now: float) -> None:
-        """Record a FlushPendingAcks, and double the time until the next one.
+        """Record an attempt to release the waiting commits. Double the delay before the next.
 
-        Each FlushPendingAcks that does not help leaves one more waiting session in mysqld."""
+        Each attempt commits an empty transaction. If that commit hangs too, one more session waits in mysqld."""
         self.replica_connected = False
         self._patience = min(2 * self._patience, FLUSH_AFTER_SECONDS_MAX)
         self._since = now if self._since is not None else None
@@ -74,7 +74,7 @@ class NoProgress:
         return self._since is not None and now - self._since >= self._patience
 
     def acks_flushed(self, now: float) -> None:
-        """Record a FlushPendingAcks, and double the time until the next one."""
+        """Record an attempt to release stuck commits. Double the wait before the next attempt."""
         if self._since is not None:
             self._since, self._patience = now, min(2 * self._patience, FLUSH_AFTER_SECONDS_MAX)
 
@@ -85,15 +85,15 @@ def stalled_applier() -> NoProgress:
 
 
 def slow_group() -> NoProgress:
-    """Detect slow commits in a MySQL group: long ones, or ones that wait for replicas."""
+    """Detect that commits are waiting in a MySQL group, and no transaction completes."""
     return NoProgress(lambda seen: seen.group is not None and seen.group.waiting_commits > 0, SLOW_GROUP_SECONDS)
 
 
 def stalled_group() -> NoProgress:
-    """Detect a group primary that reaches all members, but hangs on an empty commit.
+    """Detect a group primary that looks healthy, but cannot commit an empty test transaction.
 
-    One cause is a stalled disk. Another is a MySQL fault: a joining member counts for the majority before MySQL lists
-    it. If it dies before it is listed, a primary without other members waits forever, but looks healthy."""
+    One cause is a stalled disk. Another is a MySQL fault: a joining member counts for the majority before
+    MySQL lists it. If the primary was alone and that member dies before it is listed, commits wait forever."""
     return NoProgress(lambda seen: seen.group is not None and seen.group.waiting_probes > 0, STALLED_GROUP_SECONDS)
 
 

@@ -21,7 +21,7 @@ AGAIN_SECONDS = 30.0  # from the last state change to a switchover because of da
 def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> Verdict:
     """Return the next step of a membership change or a repair, or why it waits.
 
-    A change of Raft's configuration (Reshape) does not block repairs: Raft may refuse it while a voter is away."""
+    Repairs do not wait for a change of Raft's members (Reshape), which can fail while a voter is down."""
     step = rules.advance(state, view)
     if step is not None and not isinstance(step, (Reshape, list)):
         return Verdict(step)
@@ -69,10 +69,10 @@ def replace_primary(
     then: str = "",
     pause: float = 0.0,
 ) -> BeginSwitchover | list[Refusal]:
-    """Begin a switchover away from an unhealthy primary, or say why that waits.
+    """Begin a switchover to replace an unhealthy primary, or return why it cannot begin.
 
-    `then`: text to append to the advice to run `raftctl switchover`. `pause`: seconds to wait after the last state
-    change, because each failed attempt interrupts a primary that still serves clients."""
+    `then`: extra text for the message that recommends `raftctl switchover`.
+    `pause`: seconds to wait after the last state change, because each failed switchover interrupts clients."""
     name = state.primary
     if state.paused is not None:
         return [Refusal(Reason.PAUSED, f"{why}; automatic failover is paused: {state.paused.reason}", name)]

@@ -20,12 +20,12 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     """The last report of a member. Ages are seconds on the leader's monotonic clock.
 
     `age`: time since the report arrived.
-    `heard_seconds`: how long the member's reports have been arriving. A gap of `silence_deadline` restarts this time.
-    `receiving_age`: time since the member last reported that it receives from the primary (current or former).
-    `hung_up_seconds`: time since the member's controller closed its connection to the leader, perhaps because it died.
+    `heard_seconds`: how long reports have been arriving. It restarts at 0 after a gap of `silence_deadline`.
+    `receiving_age`: time since the last report that showed a working replication connection to any primary.
+    `hung_up_seconds`: time since the member's controller closed its connection to the leader, or died.
         None if the member is connected. Also None if the leader closed the connection.
-    `first`: the earliest report with the same `version`, `locked` and `source_acks` as `report`. It shows which
-        transactions the member had when these three values took effect.
+    `first`: the earliest report with the same `version`, `locked` and `source_acks` as `report`. It shows
+        which transactions the member had when these three values took effect.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet."""
 
     report: MemberReport
@@ -63,7 +63,7 @@ class ClusterView(msgspec.Struct, frozen=True):
         return min(self.version_seconds, self.listening_seconds)
 
     def report(self, state: ClusterState, member: str) -> MemberReport | None:
-        """Return the member's report, None if it is older than the silence deadline."""
+        """Return the member's last report if it arrived less than `silence_deadline` seconds ago."""
         seen = self.members.get(member)
         return seen.report if seen and seen.age < state.settings.silence_deadline else None
 
@@ -83,7 +83,7 @@ class ClusterView(msgspec.Struct, frozen=True):
         return Refusal(Reason.MYSQLD_DOWN, text, member)
 
     def silent(self, state: ClusterState, member: str) -> bool:
-        """Whether the member has sent no report for the whole silence deadline."""
+        """Whether no report from `member` has arrived for `silence_deadline` seconds."""
         return self.report(state, member) is None and self.listening_seconds >= state.settings.silence_deadline
 
 
@@ -100,7 +100,7 @@ def has_writes_to_save(state: ClusterState, view: ClusterView, name: str) -> boo
 
 
 def disk_stall(report: MemberReport | None) -> str:
-    """Say for how long the disk of the member's mysqld has completed no write, "" if it works."""
+    """Return a message if the member's MySQL disk is stalled or full, otherwise ""."""
     if report is None or report.mysql is None or not report.mysql.disk_stalled:
         return ""
     what = "has been full" if report.mysql.disk_full else "has completed no write"
@@ -108,9 +108,9 @@ def disk_stall(report: MemberReport | None) -> str:
 
 
 def receives(state: ClusterState, report: MemberReport | None) -> bool:
-    """Whether the member receives the primary's transactions and can write to disk.
+    """Whether the member receives transactions, and its mysqld and disk both work.
 
-    In a MySQL group: whether it sees a majority. False if mysqld is down, whatever it reported before."""
+    With Group Replication, a member counts as receiving if it can reach a majority of the group."""
     observation = report.mysql.observation if report and report.mysql else None
     if report is None or report.mysql is None or report.mysql.state not in UP_STATES or report.mysql.disk_stalled:
         return False

@@ -1,1 +1,1 @@
-"""Run the Raft core of `consensus` with a disk, a network and a clock."""
+"""Connect the Raft algorithm (package `consensus`) to a disk, a network and a clock."""

@@ -1,15 +1,13 @@
 """One TCP connection between two controllers, with a handshake and failure detection.
 
-Every failure ends in `on_closed(connection, reason)`, which is called exactly once:
+Each of these failures closes the connection and calls `on_closed(connection, reason)` exactly once:
 
-- The peer's process ended. The kernel reports that at once (EOF or reset).
-- The peer's host or the network path is gone, or its process is stopped and its buffers are full. The kernel gives up
-  after `dead_after`: by TCP_USER_TIMEOUT while data are in flight, else by keep-alive. A healthy connection costs
-  this process nothing.
-- The peer is too slow: more than `MAX_QUEUED_BYTES` wait. The whole connection is dropped. Raft resends what is still
-  needed on the next connection.
-- The other side breaks the protocol, or does not finish the handshake within `HANDSHAKE_TIMEOUT` seconds after TLS.
-"""
+- The peer's process ends. The kernel reports that at once (EOF or reset).
+- The peer is unreachable, or it is frozen and its buffers are full. The kernel gives up after
+  `dead_after` seconds. It uses TCP_USER_TIMEOUT, or keep-alive if the connection is idle.
+- The peer is too slow: the send queue exceeds `MAX_QUEUED_BYTES`. Raft resends on the next connection.
+- The peer breaks the protocol.
+- The peer does not finish the handshake within `HANDSHAKE_TIMEOUT` seconds after TLS is set up."""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ def make_sole_voter(
 def sole_voter(
     recovered: Recovered, *, node_id: str, learners: Iterable[str] = (), command: bytes = b""
 ) -> tuple[HardState, list[Entry]]:
-    """Return what to append to the log `recovered` to make `node_id` its only voter."""
+    """Return the Raft state and the new log entries that make `node_id` the only voter."""
     last = _last(recovered)
     term = max(recovered.hard_state.term, last.last_term) + 1
     entries = [Entry(last.last_index + 1, term, EntryKind.CONFIG, Membership.of([node_id], learners).encode())]

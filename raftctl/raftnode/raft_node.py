@@ -76,18 +76,18 @@ class RaftStatus(msgspec.Struct, frozen=True):
 class RaftNode:
     """One member of the Raft group. It calls these functions of its owner:
 
-    - `apply` gets each committed command in log order, once per process. After a restart it begins again with the first
-      command, or after the newest snapshot. It runs on the event loop and must be deterministic.
+    - `apply` gets each committed command in log order. It runs on the event loop and must be deterministic.
       If it raises an exception, the process ends.
-    - `take_snapshot` returns the owner's state (up to MAX_SNAPSHOT_BYTES), and `load_snapshot` replaces that state.
+      After a restart, `apply` gets the commands again, except those in the newest snapshot.
+    - `take_snapshot` returns the owner's state (up to MAX_SNAPSHOT_BYTES). `load_snapshot` restores it.
       If both are given, the node compacts its log whenever the log has grown by `compact_after_bytes`.
     - `on_role_change(role, term, leader)` runs after one of these three values has changed.
     - `on_fatal` must end the process.
-    - `on_superseded` runs if a peer has a higher `incarnation`, the cluster's generation number. This node then stops
-      taking part in Raft. `raftctl force-members` raises the number (rule R10).
+    - `on_superseded` runs if a peer has a higher `incarnation`, the cluster's generation number.
+      This node then stops taking part in Raft. `raftctl force-members` increases the number (rule R10).
 
-    A starting node first asks each peer for its incarnation. So members that `force-members` excluded cannot form the
-    old group again once they have reached a member of the new group."""
+    At its start, a node asks each peer for its incarnation. So an excluded member stops as soon as it
+    reaches a member of the new group. It then cannot help to form the old group again."""
 
     def __init__(
         self,
@@ -441,8 +441,7 @@ class RaftNode:
     def _arm_timer(self) -> None:
         """Make sure that a timer fires no later than Raft's next deadline.
 
-        An earlier timer stays. Every heartbeat delays the deadline, and a new timer each time would be costly.
-        """
+        If the current timer fires early enough, keep it. Replacing the timer after every heartbeat would be costly."""
         deadline = self._raft.deadline
         if self._timer_at <= deadline or deadline == math.inf or not self._running:
             return
@@ -465,7 +464,7 @@ class RaftNode:
     # --- snapshots ------------------------------------------------------------------------------------
 
     def _restore(self, snapshot: Snapshot) -> None:
-        assert self._load_snapshot is not None, "a snapshot, but a state machine that takes none"
+        assert self._load_snapshot is not None, "this state machine cannot load snapshots"
         self._load_snapshot(snapshot.data)
         self._applied_index = snapshot.index
         self._proposals.restored(snapshot.index)

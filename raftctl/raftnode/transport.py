@@ -94,15 +94,13 @@ class PeerTransport:
     """Keeps a connection to every other controller and delivers incoming messages.
 
     Callbacks run on the event loop:
-
     - `on_connected(peer)` and `on_disconnected(peer, reason)` strictly alternate for each peer.
     - `on_messages(peer, messages)` gets incoming messages, and `on_event(event)` gets events to log.
-    - `on_superseded(incarnation, branch)` runs if `raftctl force-members` has moved a peer to a newer cluster.
-    - `settled(peer)` must wait until a new connection to `peer` works. `set_tls` waits for it between two peers.
+    - `on_superseded` runs if a peer refuses this node because this node missed a `raftctl force-members`.
+    - `settled(peer)` returns when a new connection works. `set_tls` awaits it before the next reconnect.
 
     `dead_after`: a connection counts as dead after this many seconds without progress.
-    `uids`: maps host names, including this host's, to unique ids. A peer with a known name but another id is refused.
-    """
+    `uids`: the unique id of each host, including this one. A peer with the wrong id is refused."""
 
     def __init__(
         self,
@@ -147,7 +145,7 @@ class PeerTransport:
     # --- use ------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Listen and start to dial. Raises OSError if the address cannot be used."""
+        """Listen, and start connecting to the peers. Raises OSError if it cannot listen."""
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(*self._listen, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         family, *_, address = found[0]
@@ -157,7 +155,7 @@ class PeerTransport:
             self._begin_dialling(peer)
 
     async def asked_everybody(self, timeout: float) -> None:
-        """Wait up to `timeout` seconds for the first connection attempt to each peer to end."""
+        """Wait until this node has tried to connect to each peer, at most `timeout` seconds."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout):
                 for peer in list(self._peers.values()):
@@ -183,7 +181,7 @@ class PeerTransport:
 
     @property
     def hung_up(self) -> dict[str, float]:
-        """Map each peer that closed the connection from its side to the seconds since then.
+        """Return the peers that closed their connection, and how many seconds ago.
 
         A timeout or a close by this node does not count, because the peer may still be healthy."""
         now = asyncio.get_running_loop().time()
@@ -211,7 +209,7 @@ class PeerTransport:
                 peer.connection.flush()
 
     def drop(self, peer_id: str, reason: str) -> None:
-        """Close the connection to a peer that breaks the protocol. It is dialled again."""
+        """Close the connection to a peer that violates the protocol. The nodes reconnect later."""
         peer = self._peers.get(peer_id)
         if peer is not None and peer.connection is not None:
             peer.connection.abort(reason)
@@ -418,7 +416,7 @@ class PeerTransport:
             self._lost(peer, reason)
 
     def _heed(self, refused: Refused) -> None:
-        """Call `on_superseded` if a peer from a newer cluster generation refused this node."""
+        """Call `on_superseded` if the refusal shows that this node missed a `raftctl force-members`."""
         stale = refused.by_peer and refused.reason is PeerRefusal.STALE_INCARNATION
         if stale and refused.incarnation > self._me.incarnation:
             self._on_superseded(refused.incarnation, refused.branch)

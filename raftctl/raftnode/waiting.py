@@ -62,7 +62,7 @@ class Proposals:
             future.set_exception(ProposalLost(entry.index))
 
     def restored(self, index: int) -> None:
-        """Fail the proposals that a snapshot up to `index` covers: their results are unknown."""
+        """Fail the proposals up to `index`. A snapshot replaced them, so their results are unknown."""
         for covered in [i for i in self._waiting if i <= index]:
             _, future = self._waiting.pop(covered)
             if not future.done():
@@ -87,7 +87,7 @@ class _Forwarded(msgspec.Struct, frozen=True):
 class Reads:
     """Tracks reads that wait for a *read index*: the commit index, confirmed by the leader.
 
-    Followers forward their requests to the leader. There the `Raft` object, called *core* here, answers them."""
+    Followers forward their requests to the leader. The leader's `Raft` object (the *core*) answers them."""
 
     def __init__(self, send: Callable[[str, PeerMessage], bool]) -> None:
         self._send = send

@@ -183,7 +183,7 @@ class Wal:
         return recovered
 
     def _read(self) -> Recovered:
-        """Read the whole file and continue the log at its end."""
+        """Read the whole file, and remember where to append the next record."""
         found = read_log(self._path, self._path.read_bytes())
         self._check_identity(found.header)
         recovered = found.recovered
@@ -238,9 +238,9 @@ def _write_all(fd: int, data: bytes, offset: int) -> None:
 
 
 def _make_directory(directory: Path) -> None:
-    """Create the directory and its parents durably.
+    """Create the directory and its parents, and sync them to disk.
 
-    Otherwise a power failure could remove the directory with the log."""
+    Without the sync, a power failure could destroy the directory and the Raft log in it."""
     if not directory.exists():
         _make_directory(directory.parent)
         directory.mkdir(mode=0o700, exist_ok=True)

@@ -97,9 +97,9 @@ def encode_record(content: FileHeader | Batch, previous_crc: int) -> tuple[bytes
 
 
 class _Scan:
-    """Reads the records of a log file up to its end or a torn tail.
+    """Reads the records of a log file. Ignores a last record that was only partly written.
 
-    Raises CorruptLogError at any other damage."""
+    Raises CorruptLogError for any other damage."""
 
     def __init__(self, path: Path, data: bytes) -> None:
         self._path = path
@@ -134,7 +134,7 @@ class _Scan:
             self._require_torn(max(self._data_end, start + _HEADER.size), "a record header is damaged")
             return None
         if previous_crc != self.crc:
-            raise self.corrupt("a record does not follow from the one before it")
+            raise self.corrupt("the checksum chain between two records is broken")
         if end > len(data):
             return None
         payload = data[start + _HEADER.size : end]
@@ -170,7 +170,7 @@ class _Scan:
     def corrupt(self, what: str) -> CorruptLogError:
         return CorruptLogError(
             f"{self._path}: {what} at byte {self.offset}",
-            hint="do not delete the file and start again: this node may have voted or acknowledged entries. "
+            hint="do not delete the file: it may record this node's votes and acknowledged entries. "
             "Check the disk, then remove this member from the cluster and add it again as a new one",
         )
 
@@ -213,7 +213,7 @@ def _header_intact(header: bytes) -> bool:
 
 
 def _has_zero_sector(data: bytes, start: int, end: int) -> bool:
-    """Whether data[start:end], split at sector boundaries, has an all-zero piece.
+    """Whether any disk sector has only zeros in the part that overlaps `data[start:end]`.
 
     etcd's WAL decoder has the same test, `isTornEntry`."""
     while start < end:

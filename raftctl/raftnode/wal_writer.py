@@ -73,7 +73,7 @@ class WalWriter:
         self._queue.put(write)
 
     def compact(self, snapshot: Snapshot) -> None:
-        """Queue the replacement of the entries that `snapshot` covers. Never blocks."""
+        """Ask the writer to replace old log entries with `snapshot`. Never blocks."""
         self._queue.put(snapshot)
 
     @property

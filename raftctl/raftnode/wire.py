@@ -80,8 +80,8 @@ class Refused(ProtocolViolation):
 class Identity(msgspec.Struct, frozen=True, array_like=True):
     """The identity of a controller.
 
-    `incarnation`: the generation number of the cluster. `raftctl force-members` raises it.
-    `branch`: a random id that `force-members` creates. It tells apart two runs that chose the same generation number.
+    `incarnation`: a counter that grows with each run of `raftctl force-members`.
+    `branch`: a random id of that run. Two independent runs can have the same counter, but not the same id.
     `instance`: a random id of the process. It changes when the controller restarts.
     `uid`: the unique id of the host. A new host that reuses a name has another uid."""
 
@@ -129,7 +129,7 @@ class DiallerHandshake:
         self._peer = peer
 
     def begin(self, certified: Subject | None) -> bytes:
-        """Check the other side's certificate and return the hello. Raises Refused."""
+        """Check the peer's certificate and return the first message to send. Raises Refused."""
         if certified != self._peer:
             raise Refused(PeerRefusal.CERTIFICATE, _whose(certified, self._peer))
         return _hello(self._me)
@@ -170,9 +170,9 @@ class AcceptorHandshake:
         return b""
 
     def answer(self, body: bytes) -> tuple[bytes, Identity]:
-        """Check the dialler's hello. Return the hello to send and the peer's identity.
+        """Check the hello of the peer that connected. Return our own hello and the peer's identity.
 
-        Raises Refused: send its `reply` before closing."""
+        Raises Refused. The caller must then send `Refused.reply` before it closes the connection."""
         hello = _decode(body, _Hello)
         reason = _objection(self._me, hello, self._certified)
         if reason is None and not self._is_peer(hello.identity.subject):
@@ -191,7 +191,7 @@ def _hello(me: Identity) -> bytes:
 
 
 def _objection(me: Identity, hello: _Hello, certified: Subject | None) -> PeerRefusal | None:
-    """Return why to refuse a hello from a host with this certificate, else None."""
+    """Check the peer's first message, `hello`. Return the reason to refuse the peer, or None."""
     if hello.version != PROTOCOL_VERSION:
         return PeerRefusal.VERSION
     if hello.identity.subject != certified:
@@ -200,9 +200,6 @@ def _objection(me: Identity, hello: _Hello, certified: Subject | None) -> PeerRe
 
 
 def _mismatch(me: Identity, peer: Identity) -> PeerRefusal | None:
-    """Return why to refuse `peer` if it is from another cluster or cluster generation.
-
-    STALE_INCARNATION means that the peer's generation is older than ours, NEWER_INCARNATION that it is newer."""
     if peer.cluster_id != me.cluster_id:
         return PeerRefusal.CLUSTER
     if peer.incarnation < me.incarnation:
@@ -220,7 +217,7 @@ def _whose(certified: Subject | None, said: Subject) -> str:
         return f"node {said.name!r}"
     if certified is not None and certified.name == said.name:
         return f"the certificate belongs to another host with the name {said.name!r}"
-    return f"the certificate of {certified.name if certified else 'nobody'!r} is shown for {said.name!r}"
+    return f"expected a certificate for {said.name!r}, but got one for {certified.name if certified else 'nobody'!r}"
 
 
 def _reason(text: str) -> PeerRefusal:
@@ -241,23 +238,21 @@ def _decode(body: bytes, expected: Any) -> Any:
 
 
 def frame(body: bytes) -> bytes:
-    """Return the frame with this body."""
+    """Build a frame: the length of `body`, followed by `body`."""
     return len(body).to_bytes(_LENGTH_BYTES, "little") + body
 
 
 class FrameReader:
-    """Splits a byte stream into frame bodies.
-
-    `limit` is the size of the largest body that is accepted now."""
+    """Splits a byte stream into frame bodies. A body may have at most `limit` bytes."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
         self._buffer = bytearray()
 
     def feed(self, data: bytes | memoryview) -> Iterator[bytes]:
-        """Yield the bodies that are complete.
+        """Add `data` to the buffer, and yield the body of each complete frame.
 
-        Raises ProtocolViolation if an announced length is above the limit, before the body arrives."""
+        Raises ProtocolViolation as soon as a frame's header gives a length above the limit."""
         buffer = self._buffer
         buffer += data
         while len(buffer) >= _LENGTH_BYTES:

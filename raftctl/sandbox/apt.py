@@ -181,7 +181,7 @@ _NETWORK_HINT = "check the network and the proxy settings of apt, or install MyS
 
 
 def _machine_network_settings() -> str:
-    """Copy proxies, timeouts and the like from the machine's apt configuration."""
+    """Return the network settings, such as proxies, from this machine's apt configuration."""
     dump = _run(["apt-config", "dump", "--no-empty"], _RESOLVE_TIMEOUT_S).stdout
     wanted = ("Acquire::http", "Acquire::https", "Acquire::ForceIPv", "Acquire::Check-Date")
     return "".join(f"{line}\n" for line in dump.splitlines() if line.startswith(wanted))

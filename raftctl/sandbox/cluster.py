@@ -1,6 +1,6 @@
-"""A cluster of local processes: start it and take it down.
+"""Start and stop a test cluster of local processes.
 
-Faults are in raftctl.sandbox.base."""
+The code that injects faults is in raftctl.sandbox.base."""
 
 from __future__ import annotations
 

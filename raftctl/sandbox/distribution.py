@@ -68,7 +68,7 @@ class MySQLDistribution(msgspec.Struct, frozen=True):
 
 
 def cache_directory() -> Path:
-    """Return `RAFTCTL_CACHE`, else ~/.cache/raftctl (or below XDG_CACHE_HOME)."""
+    """Return the first that is set: $RAFTCTL_CACHE, $XDG_CACHE_HOME/raftctl, ~/.cache/raftctl."""
     if chosen := os.environ.get("RAFTCTL_CACHE"):
         return Path(chosen)
     base = os.environ.get("XDG_CACHE_HOME")

@@ -93,7 +93,7 @@ def _place_settings(place: MySQLPlace) -> list[Setting]:
         Setting("log_error", str(place.error_log)),
         Setting("bind_address", place.address),
         Setting("port", str(place.port)),
-        Setting("loose_mysqlx", "OFF", "the X plugin would need another port; some servers have none"),
+        Setting("loose_mysqlx", "OFF", "the X plugin would need another port; some builds lack this plugin"),
         Setting("skip_name_resolve", "ON", "no DNS; root@localhost can only log in through the socket"),
         Setting("max_connections", "500"),
     ]

@@ -147,13 +147,13 @@ class NamespaceNetwork:
                 _ip("netns", "del", space)
 
     def drop(self, directions: Iterable[tuple[str, str]]) -> None:
-        """Drop all packets in these directions (from, to), in addition to earlier calls."""
+        """Drop all packets for each (sender, receiver) pair. Pairs from earlier calls stay blocked."""
         for sender, receiver in sorted(directions):
             entry = (self.address(receiver), "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
             _ip("-n", self.namespace(sender), "neigh", "replace", *entry)
 
     def heal(self) -> None:
-        """Undo all drops. TCP connections continue with their next retransmission."""
+        """Stop dropping packets. TCP connections continue with their next retransmission."""
         for member in self._members:
             _ip("-n", self.namespace(member), "neigh", "flush", "dev", "eth0", "nud", "permanent")
 

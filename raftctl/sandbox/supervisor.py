@@ -194,9 +194,7 @@ def _renice(pid: int, nice: int) -> None:
 
 
 class Supervisor:
-    """The supervisor's main loop.
-
-    One thread waits for requests, ended children and due restarts."""
+    """The supervisor's main loop. One thread answers requests and restarts child processes."""
 
     def __init__(self, config: dict[str, Any]) -> None:
         # for RESTART mysqld exits with status 16 only if this variable names its parent
@@ -301,7 +299,6 @@ class Supervisor:
 
 
 def _exists(spec: dict[str, Any], condition: str) -> bool:
-    """Whether the file `spec[condition]` exists, or the unit has no such condition."""
     return condition not in spec or Path(spec[condition]).exists()
 
 

@@ -28,7 +28,7 @@ def bring_up(
 ) -> AnySandbox:
     """Start and bootstrap a sandbox in `directory`. An existing one keeps its data.
 
-    `timeout`: seconds to wait for a leader, and then again until the cluster is healthy. Raises RaftctlError."""
+    `timeout` limits each wait in seconds, such as the wait for a healthy cluster. Raises RaftctlError."""
     with exclusive(directory):
         sandbox = open_or_plan(directory, shape)
         sandbox.write_inventory()

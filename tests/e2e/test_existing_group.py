@@ -58,7 +58,7 @@ def test_with_xcom_until_it_is_founded_again() -> None:
         checked = run_raftctl(sandbox, "-o", "json", "doctor").stdout
         assert "tables without a primary key: app.log" in checked, checked
         assert "tables that do not use InnoDB: app.old" in checked, checked
-        assert f"are in the group {GROUP_NAME}: it is adopted" in checked, checked
+        assert f"raftctl takes over the group {GROUP_NAME}" in checked, checked
         stage = adopt(sandbox)
         with stage.writing() as writer:
             sandbox.kill("db1", Target.MYSQLD)

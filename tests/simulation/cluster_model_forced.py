@@ -78,7 +78,7 @@ class ForcedWorld(MemberWorld):
         held = [t for t in self.acknowledged if target.has(t)]
         lost = len(self.acknowledged) - len(held)
         all_kept = any(
-            "all that it acknowledged" in text or "all that was acknowledged" in text for text in plan.losses
+            "every write that it acknowledged" in text or "all acknowledged writes" in text for text in plan.losses
         )
         if lost and all_kept and is_newest and self.config.acks:
             raise Violation("lost-write", f"{lost} writes are lost, but the reported losses are {plan.losses}")

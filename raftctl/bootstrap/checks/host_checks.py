@@ -1,7 +1,7 @@
-"""Check clocks and free disk space. Pure.
+"""Check the measured clocks and free disk space of the hosts. No I/O.
 
-raftctl decides nothing by the time of day, but wrong clocks make history, logs and replication lag misleading. A host
-whose clock is more than a day behind the operator's machine also rejects newly created certificates."""
+raftctl decides nothing by the time of day. But wrong clocks make history, logs and replication lag
+misleading. A host also rejects new certificates if it is over a day behind the operator's machine."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ def _clock(host: str, clock: ClockOffset, median: ClockOffset) -> Finding:
         return failure(host, "clock", f"{what}: certificates created here are not valid there yet", _CLOCK_FIX)
     ahead, behind = clock.least - median.most, median.least - clock.most
     if max(ahead, behind) >= CLOCKS_APART_SECONDS:
-        what = f"{ahead:.1f} s ahead" if ahead > 0 else f"{behind:.1f} s behind"
+        what = f"at least {ahead:.1f} s ahead" if ahead > 0 else f"at least {behind:.1f} s behind"
         why = "history, logs and lag will be misleading"
-        return warning(host, "clock", f"its clock is at least {what}: {why}", _CLOCK_FIX)
+        return warning(host, "clock", f"its clock is {what}: {why}", _CLOCK_FIX)
     apart = max(clock.most - median.least, median.most - clock.least)
     return passed(host, "clock", f"at most {apart:.1f} s from the other hosts' clocks")
 

@@ -217,7 +217,7 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
 def mysql_facts(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts:
     """Collect the facts about one server. Raises MySQLError.
 
-    `is_admin`: `conn` uses the DBA's account. `own_account`: raftctl's own account works."""
+    Set `is_admin` if `conn` uses the DBA's account. Set `own_account` if raftctl's MySQL account works."""
     variables = _named(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.global_variables")
     dynamic = _column(
         conn, "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE VARIABLE_SOURCE = 'DYNAMIC'"
@@ -274,7 +274,7 @@ _WITHOUT_KEY = """(TABLE_SCHEMA, TABLE_NAME) NOT IN (
 
 
 def user_tables(conn: Connection) -> UserTables:
-    """Return the user's tables. Only the DBA's account sees them."""
+    """Count and check the non-system tables. `conn` must use the DBA's account to see them."""
 
     def some(condition: str) -> tuple[str, ...]:
         names = f"SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name FROM {_USER_TABLES}"  # noqa: S608

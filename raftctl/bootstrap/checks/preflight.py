@@ -62,7 +62,7 @@ GROUP_PLUGINS = {"group_replication": "group_replication.so"}
 MINIMUM_IN_A_GROUP = ServerVersion(8, 0, 27)
 FORMER_PLUGINS = frozenset({"rpl_semi_sync_master", "rpl_semi_sync_slave"})
 
-_SETTING_FIX = "set it in the option file of mysqld and restart it"
+_SETTING_FIX = "correct the setting in the option file, then restart mysqld"
 _WORDS = {"1": "ON", "0": "OFF"}
 _SWITCHES = frozenset({"ON", "OFF"})
 
@@ -78,7 +78,7 @@ def check_cluster(cluster: ClusterInventory, facts: Mapping[str, HostFacts], sec
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
         findings.append(warning(cluster.name, "voters", even, fix))
     servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
-    findings += _unique(servers, "server_uuid", "delete auto.cnf in the data directory of one and restart it")
+    findings += _unique(servers, "server_uuid", "delete auto.cnf in this host's data directory and restart mysqld")
     findings += _compatible(servers)
     if in_group:
         findings += _existing_group(cluster, facts, servers)
@@ -100,10 +100,10 @@ def _existing_group(
         return
     if group is None:
         return
-    yield passed(cluster.name, "group", f"{', '.join(group.members)} are in the group {group.name}: it is adopted")
+    yield passed(cluster.name, "group", f"raftctl takes over the group {group.name} ({', '.join(group.members)})")
     if group.xcom_addresses and len(group.members) == 2:
-        what = "with communication_stack XCOM, the last of two members does not go on alone"
-        fix = "after `raftctl bootstrap`, restart both mysqlds at the same time: then the group is founded with MYSQL"
+        what = "with communication_stack XCOM, if one of the two members fails, the other cannot continue alone"
+        fix = "to get communication_stack MYSQL, restart both mysqlds at the same time after `raftctl bootstrap`"
         yield warning(cluster.name, "group", what, fix)
 
 
@@ -200,7 +200,7 @@ def _ownership(host: InventoryHost, found: HostFacts, secrets: Secrets) -> Itera
         yield failure(
             host.name,
             "controller",
-            f"its controller belongs to a cluster {found.config.cluster} with other credentials than those here",
+            f"its controller belongs to the cluster {found.config.cluster}, but this machine has different credentials",
             "copy the .raftctl directory from the machine that bootstrapped it, or remove that controller first: "
             "playbooks/uninstall.yml",
         )
@@ -212,7 +212,7 @@ def _explain_login(host: InventoryHost, found: HostFacts) -> tuple[str, str]:
     fix = found.mysql_hint or f"is mysqld running, and is its socket {host.mysql_socket}?"
     if found.mysql_bound and found.platform is not None:
         option = f"bind_address = {found.mysql_bound} in {found.platform.option_file}"
-        fix += f" With {option}, it starts only if the host has this address: see docs/membership.md"
+        fix += f" mysqld has {option}. It cannot start if the host lacks that address: see docs/membership.md"
     return found.mysql_error, fix
 
 
@@ -266,9 +266,9 @@ def in_use(mysql: ServerFacts) -> bool:
 
 
 def _as_after_a_start(mysql: ServerFacts) -> ServerFacts:
-    """Return the facts with super_read_only shown as ON if applications write to the server.
+    """Return the facts with super_read_only set to ON, if the server is a working primary.
 
-    So bootstrap does not restart a working primary because of this setting. raftctl's option file sets it later."""
+    With the real value (OFF), bootstrap would restart the primary only to turn this setting on."""
     if not in_use(mysql):
         return mysql
     return msgspec.structs.replace(mysql, variables=mysql.variables | {"super_read_only": "ON"})
@@ -369,7 +369,7 @@ def _login(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
     elif not mysql.missing_privileges:
         yield passed(host.name, "privileges", "the DBA's account can create raftctl's accounts")
     else:
-        what = f"the DBA's account cannot grant {', '.join(mysql.missing_privileges)} (unless through a role)"
+        what = f"the DBA's account cannot grant {', '.join(mysql.missing_privileges)} (roles were not checked)"
         yield warning(host.name, "privileges", what, "set mysql.admin_user to an account such as root")
 
 
@@ -386,7 +386,7 @@ def check_tables(host: InventoryHost, tables: UserTables, *, in_group: bool, is_
     report = failure if in_group and is_new else warning
     refused = "a MySQL group refuses to write to them"
     if tables.not_innodb:
-        why = refused if in_group else "a crash can damage them, and a copy contains none of their rows"
+        why = refused if in_group else "a crash can damage them, and CLONE does not copy their rows"
         what = f"tables that do not use InnoDB: {', '.join(tables.not_innodb)}; {why}"
         yield report(host.name, "data", what, "ALTER TABLE ... ENGINE=InnoDB")
     if in_group and tables.without_key:

@@ -1,12 +1,12 @@
 """The operator's directory: `.raftctl/CLUSTER/` beside the inventory.
 
-    ca.crt ca.key           the cluster's certificate authority; during a rotation, ca.crt also contains the old one
-    ca.chain                lets clients that trust only an earlier authority, such as HAProxy, accept the current one
-    client.crt client.key   the certificate that raftctl's commands show to the controllers
-    secrets.json            the key from which all MySQL passwords are derived; hosts with MySQL have a copy
+    ca.crt ca.key          the cluster's certificate authority (CA); in a rotation, ca.crt has both CAs
+    ca.chain               links the current CA to earlier CAs, for clients that still trust an old CA
+    client.crt client.key  the certificate that raftctl's commands show to the controllers
+    secrets.json           the key from which all MySQL passwords are derived; MySQL hosts have a copy
 
-During `raftctl rotate` there is also ca-next.* or secrets-next.json. Bootstrap creates missing files. It never replaces
-existing ones, except certificates that have expired or soon expire."""
+During `raftctl rotate` there is also ca-next.* or secrets-next.json. Bootstrap creates missing files.
+It replaces only certificates that have expired or will expire soon."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Credentials(NamedTuple):
 
 @contextlib.contextmanager
 def exclusive(directory: Path) -> Iterator[None]:
-    """Lock the operator's directory. Raises RaftctlError if another command uses it."""
+    """Lock the cluster's credentials directory. Raises RaftctlError if it is already locked."""
     _HERE.make_dir(str(directory), mode=0o700)
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -92,8 +92,8 @@ def is_replacing_passwords(directory: Path) -> bool:
 def prepare(directory: Path, cluster: str, *, now: dt.datetime) -> tuple[Credentials, dict[str, bytes]]:
     """Return the cluster's credentials, and the content of new files that `save` must write.
 
-    Raises UsageError if a file is missing that cannot be created again, or if the authority is not valid yet by this
-    machine's clock."""
+    Raises UsageError if a missing file cannot be created again, or if the CA certificate's start date is
+    in the future."""
     new: dict[str, bytes] = {}
     authority = _authority(directory, now=now)
     if authority is None:
@@ -147,9 +147,9 @@ def files_of(name: str, pair: KeyPair) -> dict[str, bytes]:
 
 
 def read_pair(directory: Path, name: str) -> KeyPair | None:
-    """Read a certificate and its key from the operator's directory.
+    """Read the certificate `name` and its key. Return None if there is no certificate.
 
-    Returns None if there is no certificate. Raises UsageError if the authority's key is missing."""
+    Raises UsageError if `name` is "ca" and ca.key is missing."""
     certificate, key, chain = (_HERE.read_file(str(directory / f"{name}.{kind}")) for kind in ("crt", "key", "chain"))
     if certificate is None:
         return None

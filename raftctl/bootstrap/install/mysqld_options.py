@@ -1,4 +1,4 @@
-"""Build mysqld's option file from raftctl's settings and the server's current ones. Pure."""
+"""Build the option file that raftctl installs for mysqld. No I/O."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def server_id(cluster_id: str, member: str) -> int:
 def _kept(host: InventoryHost, variables: Mapping[str, str], addresses: Collection[str]) -> dict[str, str]:
     """Return the server's current settings that raftctl's option file must preserve.
 
-    With new names for its binary or relay logs, mysqld would not find the transactions in the old files."""
+    These include the names of the binary and relay logs. With new names, mysqld would not find the old logs."""
     kept = {"port": str(host.mysql_port), "socket": host.mysql_socket}
     if binlog := variables.get("log_bin_basename", ""):
         kept["log_bin"] = binlog

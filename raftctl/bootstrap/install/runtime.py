@@ -1,7 +1,7 @@
 """Pack raftctl with its libraries on this machine and install it on hosts.
 
-The hosts need no package index. A host with the same Python version and processor gets the libraries that are installed
-here. For any other host, pip downloads the libraries in LOCK to this machine and verifies their hashes.
+Hosts need no package index. A host with this machine's Python version and processor gets this machine's
+libraries. For other hosts, pip downloads them to this machine and checks the hashes in `libraries.txt`.
 
     /opt/raftctl/<version>-<id>/lib/      raftctl and its libraries
     /opt/raftctl/<version>-<id>/raftctl   the program
@@ -66,7 +66,7 @@ sync
 
 
 class TargetPython(msgspec.Struct, frozen=True):
-    """The Python version and the processor (`x86_64`) that raftctl is packed for.
+    """A host's Python version and CPU architecture, for example `x86_64`.
 
     `program` starts this Python on the host."""
 
@@ -96,7 +96,7 @@ def release(target: TargetPython) -> str:
 
 
 def install(machine: Host, target: TargetPython, *, directory: str = DIRECTORY) -> None:
-    """Install raftctl on the host as its current version. Raises HostError."""
+    """Install raftctl on the host, and make this version the active one. Raises HostError."""
     with _PACKING:  # hosts are set up in parallel, and most of them need the same package
         data = _pack(target)
     argv = ["sh", "-c", _INSTALL, "sh", directory, release(target), target.program]
@@ -170,9 +170,9 @@ def _own_files() -> tuple[Path, ...]:
 
 @functools.cache
 def _libraries() -> dict[str, importlib.metadata.Distribution]:
-    """Return raftctl's dependencies, as installed on this machine.
+    """Return the libraries from `libraries.txt` that are installed on this machine.
 
-    Skips a library in LOCK that is not installed: only other Python versions need it."""
+    A missing library is not an error: only other Python versions need it."""
     found = {}
     for name in re.findall(r"(?m)^([\w.-]+)==", LOCK.read_text()):
         with contextlib.suppress(importlib.metadata.PackageNotFoundError):

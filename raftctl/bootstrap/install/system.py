@@ -51,7 +51,7 @@ print(json.dumps({
 class Platform(msgspec.Struct, frozen=True, kw_only=True):
     """What is installed on a host with systemd.
 
-    If the host's usual Python is too old, `python` and `program` describe a newer Python, if installed."""
+    If the default Python is too old and the host has a newer one, `python` and `program` describe that one."""
 
     python: tuple[int, int]
     program: str = PYTHON

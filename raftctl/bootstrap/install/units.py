@@ -1,7 +1,7 @@
-"""The systemd units of raftctl, and a drop-in for MySQL's unit. Pure.
+"""Build the text of raftctl's systemd units, and of a drop-in for MySQL's unit.
 
 The controller runs as root, with few capabilities and read-only system directories. It needs root to read and write
-mysqld's files, and to kill mysqld. A kill through polkit, D-Bus or sudo could fail when the host is in trouble.
+mysqld's files, and to kill mysqld. A kill through polkit, D-Bus or sudo could fail on an unhealthy host.
 https://www.freedesktop.org/software/systemd/man/latest/systemd.exec.html"""
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ WantedBy=multi-user.target
 
 
 def watchdog_unit(layout: HostLayout, program: str) -> str:
-    """Return the unit of the watchdog, which stops mysqld's writes if the controller fails."""
+    """Return the watchdog's systemd unit file."""
     return f"""\
 [Unit]
 Description=raftctl watchdog: fences MySQL when the controller is gone
@@ -104,9 +104,9 @@ WantedBy=multi-user.target
 
 
 def mysqld_drop_in(layout: HostLayout, program: str) -> str:
-    """Return the drop-in for MySQL's unit.
+    """Return the systemd drop-in for MySQL's unit.
 
-    The controller starts before mysqld and stops after it: mysqld needs the controller to start and stop safely."""
+    The controller starts before mysqld and stops after it. mysqld can start or stop safely only with its help."""
     run = f"{program} controller"
     pre_stop = f"timeout {STOP_SECONDS} {run} pre-stop --config {layout.config} --timeout 20"
     stop = f'test -z "$$MAINPID" || {pre_stop} || kill -KILL "$$MAINPID"'

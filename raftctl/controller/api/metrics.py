@@ -16,7 +16,7 @@ CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Sample:
-    """One scrape's values. `lag_seconds` is None if unknown, and on a witness."""
+    """The values for one metrics request. `lag_seconds` is None if the lag is unknown."""
 
     term: int
     role: str
@@ -62,21 +62,21 @@ def render(sample: Sample) -> bytes:
         (metric.labels(**labels) if labels else metric).set(value)
 
     gauge("raftctl_current_term", "Raft term", sample.term)
-    gauge("raftctl_state", "1 for this controller's Raft role", 1, state=sample.role)
+    gauge("raftctl_state", "Always 1; the label shows this controller's Raft role", 1, state=sample.role)
     gauge("raftctl_leader", "1 for the Raft leader", 1, member=sample.leader or "none")
     # A gauge, although it only grows: prometheus_client adds _total to the name of a counter.
     gauge("raftctl_election_count", "Elections that this controller began since its start", sample.elections)
     gauge("raftctl_log_index", "Last index of the Raft log", sample.log_index)
     gauge("raftctl_active_nodes", "Connected controllers, this one included", sample.controllers)
     gauge("raftctl_primary", "1 for the MySQL primary", 1, member=sample.primary or "none")
-    gauge("raftctl_replicas", "Replicas in the sync set", sample.replicas)
+    gauge("raftctl_replicas", "Replicas that are allowed to acknowledge writes", sample.replicas)
     gauge("raftctl_semi_sync_enabled", "1 if semi-sync is on in this mysqld", sample.semi_sync)
     lag = math.nan if sample.lag_seconds is None else sample.lag_seconds
     gauge("raftctl_replication_lag_seconds", "Lag of the applier; 0 on the primary, NaN if unknown", lag)
     gauge("raftctl_epoch", "Epoch: grows with every change of primary", sample.epoch)
     gauge("raftctl_writable", "1 if this mysqld is the writable primary", sample.writable)
     if group := sample.group:
-        gauge("raftctl_group_state", "1 for this mysqld's state in its MySQL group", 1, state=group.state)
+        gauge("raftctl_group_state", "Always 1; the label shows this mysqld's state in its group", 1, state=group.state)
         gauge("raftctl_group_members", "Members of the group", len(group.members))
         gauge("raftctl_group_reachable_members", "Members that this mysqld reaches, itself included", group.reachable)
         gauge("raftctl_group_certifier_queue", "Transactions that wait for the conflict check", group.certifier_queue)

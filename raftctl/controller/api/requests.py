@@ -47,11 +47,11 @@ def refuse_parameters(request: web.Request, *known: str) -> None:
 def what_is_foreign(command: InitCluster, config: ControllerConfig) -> str:
     """Return how `command` differs from this controller's configuration, "" if it does not.
 
-    Members and timeouts must match. Otherwise the Raft log would disagree with `controller.yaml`, which Raft uses."""
+    The cluster name, members and Raft timeouts must match, because Raft already runs with these values."""
     if command.cluster != config.cluster:
         return f"this controller belongs to the cluster {config.cluster}"
     if {_identity(m) for m in command.members} != {_identity(m) for m in config.peers.values()}:
-        return f"the members differ from this controller's: {', '.join(sorted(config.peers))}, with their addresses"
+        return f"the members or their addresses do not match. This controller has: {', '.join(sorted(config.peers))}"
     times = (config.raft.election_timeout, config.raft.heartbeat_interval)
     if (command.settings.election_timeout, command.settings.heartbeat_interval) != times:
         return f"the controllers of {config.cluster} are configured with other Raft timeouts"

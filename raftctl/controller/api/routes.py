@@ -224,7 +224,7 @@ class Api:
 
 @web.middleware
 async def _json_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Turn every error into a JSON refusal, also aiohttp's errors and unexpected ones."""
+    """Turn every error into a JSON response, including aiohttp's errors and unexpected ones."""
     try:
         return await handler(request)
     except web.HTTPException as error:

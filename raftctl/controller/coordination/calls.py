@@ -1,4 +1,4 @@
-"""Send questions to other controllers, and match the answers."""
+"""Send questions to other controllers, and match each answer to its question."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Result = TypeVar("Result")
 
 
 class Calls(Generic[Result]):
-    """This controller's unanswered questions. `send(peer, data)` sends one message."""
+    """Tracks requests to other controllers until the answers arrive."""
 
     def __init__(self, send: Callable[[str, bytes], bool]) -> None:
         self._send = send

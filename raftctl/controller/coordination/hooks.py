@@ -31,8 +31,8 @@ _OUTPUT_BYTES: Final = 500
 class Hooks:
     """Runs the hooks. `programs` maps an event to its program.
 
-    `is_current()` is False while a starting controller replays old log entries, which must not run `after_promote`
-    again. `is_writable()` says whether this member's mysqld accepts writes."""
+    `is_current()` is False while a starting controller replays old log entries. During that replay, the hook
+    `after_promote` must not run. `is_writable()` says whether this member's mysqld accepts writes."""
 
     me: str
     programs: Mapping[str, str]

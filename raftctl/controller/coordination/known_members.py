@@ -102,10 +102,10 @@ class KnownMembers:
         return {name: member.uid for name, member in self.newest.members.items() if member.uid}
 
     def log_confirmed(self) -> None:
-        """Start using the member list in the Raft log. Call this once the log is known to be current.
+        """Start using the Raft log's member list. Call this only when the log is current.
 
-        The list in an outdated log may lack the leader, or have an old host under the leader's name.
-        This controller would then disconnect from the leader."""
+        An outdated list could make this controller disconnect from the leader. The leader might be missing from
+        that list, or its name might still belong to a host that was replaced."""
         self._confirmed = True
         self._follow_log()
 

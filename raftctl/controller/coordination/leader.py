@@ -70,13 +70,13 @@ class Leader:
         self._recorded: set[tuple[Reason, int]] = set()
 
     def lead(self, leads: bool) -> None:
-        """Start deciding if this node has become the Raft leader (`leads`), else stop."""
+        """Start or stop making decisions. `leads`: whether this node is now the Raft leader."""
         self._leads, self._current = leads, False
         self.refusals = ()
         self._wake.set()
 
     def poke(self) -> None:
-        """Decide again now."""
+        """Wake the leader's decision loop now."""
         self._wake.set()
 
     @property
@@ -101,7 +101,7 @@ class Leader:
     def attend(self) -> float:
         """Record that this process is running, and return the time.
 
-        Time during which this process was paused does not count as silence of other members."""
+        While this process is paused, it receives no reports. That must not make other members look dead."""
         now = self._clock()
         self.book.attend(now, gap_max=self.settings.silence_deadline / 2)
         return now
@@ -235,17 +235,17 @@ class Leader:
         return msgspec.structs.replace(await self.commit(plan.command), target=plan.target)
 
     async def commit(self, command: AnyCommand) -> OperationResult:
-        """Commit `command` without asking the planner. Raises the same errors as `carry_out`."""
+        """Commit `command` directly to the Raft log. Raises NotLeader, ProposalLost, TimeoutError."""
         await self._catch_up()
         outcome = await self._log.propose(command)
         self._wake.set()
         if outcome.rejection is not None:
             reason = outcome.rejection.value
-            return OperationResult(applied=False, reason=reason, text=f"the log rejected it: {reason}")
+            return OperationResult(applied=False, reason=reason, text=f"the cluster rejected the change: {reason}")
         return OperationResult(applied=True, index=self._log.applied_index)
 
     async def _catch_up(self) -> None:
-        """If this node is a new leader, first apply all that earlier leaders committed."""
+        """On a new leader, wait until the committed entries of earlier leaders are applied."""
         if not self._current:
             await self._raft.read_index(READ_SECONDS)
 

@@ -31,9 +31,9 @@ class LeaderRequests:
         self._calls = Calls[OperationResult](self.raft.send_app)
 
     async def ask(self, request: MemberRequest, timeout: float = ANSWER_SECONDS) -> OperationResult:
-        """Let the leader carry out `request`, and return the result.
+        """Ask the leader to carry out `request`, and return the result.
 
-        The request is sent only once. Never raises: the result also says if there is no leader."""
+        The request is sent only once. Never raises. If no leader answers, the result describes that failure."""
         sent = False
         try:
             async with asyncio.timeout(timeout):

@@ -1,4 +1,4 @@
-"""Let controllers ask each other, over the connections that Raft uses."""
+"""Send questions and answers between controllers, over the Raft connections."""
 
 from __future__ import annotations
 

@@ -93,7 +93,7 @@ class FenceLost(msgspec.Struct, frozen=True, tag="fence-lost"):
 
 
 class Facts(msgspec.Struct, frozen=True, tag="facts"):
-    """Ask for what the member answers to `GET /v1/member`."""
+    """Ask a member for its state. The answer is the same as for `GET /v1/member`."""
 
 
 MemberQuestion = Holdings | FenceLost | Facts
@@ -106,7 +106,7 @@ class AskMember(msgspec.Struct, frozen=True, tag="ask-member"):
 
 
 class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
-    """The answer to AskMember. `text` is for people. `held` answers Holdings, and `facts` answers Facts."""
+    """The reply to AskMember. A Holdings request fills `held`; a Facts request fills `facts`."""
 
     request_id: int
     done: bool

@@ -1,10 +1,10 @@
-"""Let the leader fence the old primary from another host, if its controller is silent.
+"""Fence the old primary from another host, if the old primary's controller is silent.
 
-The leader tries SQL first. If that fails, it runs the operator's program (`hooks.fence`), which may power off the host.
-A leader without MySQL (a witness) has no MySQL password, so it asks other members to run the SQL.
+The Raft leader tries SQL first. A leader without MySQL has no password, so other members run the SQL.
+If SQL fails, the leader runs the operator's program (`hooks.fence`), which may power off the old primary.
 
-This fencing only disconnects clients sooner, and promotion never waits for it. Safety does not depend on it: the old
-primary cannot finish a write after its replicas stop acknowledging (rule R3)."""
+Promotion never waits for this fencing, which only disconnects clients sooner. Failover is safe without it:
+the old primary cannot finish a write after its replicas stop acknowledging (rule R3)."""
 
 from __future__ import annotations
 
@@ -37,11 +37,12 @@ READ_ONLY_SECONDS: Final = 2.0
 
 @dataclasses.dataclass(kw_only=True)
 class OutsideFence:
-    """Fences the old primary over the network, from another host.
+    """Stops writes on the old primary over the network, from another host.
 
-    `leads`: whether this member is the leader. `connected`: the members whose controllers are connected. `password` is
-    that of FENCER_USER, None on a witness. `current` returns the cluster state after a majority confirmed it, or raises
-    TimeoutError. `ask(member, epoch)` asks another member to do the fencing."""
+    `password`: the MySQL password of FENCER_USER, or None if this member has no MySQL.
+    `leads()`: whether this member is the Raft leader.
+    `current(timeout)`: returns the cluster state, confirmed by a majority. Raises TimeoutError.
+    `ask(member, epoch)`: asks another member to stop the writes."""
 
     me: str
     password: Password | None
@@ -83,9 +84,9 @@ class OutsideFence:
         self.history.add("fence-from-outside", why, epoch=state.epoch, member=member.name, detail=detail)
 
     async def _through_others(self, state: ClusterState) -> tuple[str, bool]:
-        """Ask all connected members with MySQL to fence the old primary.
+        """Ask other members to fence the old primary.
 
-        A single member might be unable to reach the old primary."""
+        Ask every connected member that has MySQL, because some of them may not reach the old primary."""
         connected = set(self.connected()) - {state.previous_primary}
         able = [name for name, member in state.members.items() if member.mysql and name in connected]
         outcomes = await asyncio.gather(*(self.ask(name, state.epoch) for name in able))

@@ -89,7 +89,7 @@ class Reporter:
     def _repeats(self, report: MemberReport) -> bool:
         """Whether to skip this report, because it says the same as the previous report.
 
-        At most every second report is skipped. The primary skips none, because its reports renew its lease."""
+        Two reports in a row are never skipped. The primary skips none, because its reports renew its lease."""
         told, self._told = self._told, (report.version, report.mysql)
         repeats = report.lease_seconds is None and self._told == told
         if repeats:
@@ -108,7 +108,7 @@ class Reporter:
             self.raft.send_app(peer, messages.encode(grant))
 
     def granted(self, grant: messages.LeaseGrant) -> None:
-        """Extend this member's lease, which the leader has granted."""
+        """Start or extend this member's lease when a grant arrives from the leader."""
         is_new = self.lease.remaining(grant.epoch, self.clock()) <= 0
         self.lease.granted(seq=grant.seq, epoch=grant.epoch, ttl=grant.ttl)
         self.extended(is_new)

@@ -1,7 +1,7 @@
 """Watch mysqld's error log for InnoDB's messages about damaged data.
 
-The check only reads, and has its own thread and connection. A restart of mysqld or the controller does not clear the
-damage. It is cleared only when the data are replaced, which gives the server a new UUID."""
+The check only reads, and has its own thread and connection. raftctl remembers the damage across restarts of
+mysqld and the controller. It forgets the damage only when the server gets new data, and so a new UUID."""
 
 from __future__ import annotations
 
@@ -71,9 +71,10 @@ class CorruptionWatch:
         return Damage(uuid, innodb_corruption(self._conn))
 
     def _found(self, found: Damage, session: int) -> None:
-        """Record the result of a check of the error log.
+        """Record the result of a search for damage in mysqld's error log.
 
-        Read `session` before the check, or an old "no damage" could count for a restarted mysqld."""
+        `session` is a counter that grows with each new connection to mysqld. Read it before the search.
+        If you read it afterwards, a mysqld that has just restarted could wrongly count as checked."""
         if not found.text:
             if self._clean_session != session:
                 self._clean_session = session

@@ -32,9 +32,10 @@ _FIX: Final = (
 
 @dataclasses.dataclass(kw_only=True)
 class ErrantWatch:
-    """Regularly looks for errant transactions, which this replica has and the primary lacks.
+    """Regularly looks for errant transactions: this replica has them, but the primary does not.
 
-    `known` holds them and is saved to disk. Otherwise a restart could remove them as unacknowledged transactions."""
+    Their GTIDs (`known`) are saved to disk. Otherwise a restarted controller could mistake them for
+    unacknowledged writes, and delete them by rebuilding the replica."""
 
     context: MysqldContext
     report: Callable[[], MemberReport]

@@ -137,7 +137,7 @@ class ActionExecutor:
                 if isinstance(action, (do.FoundGroup, do.JoinGroup, do.UseGroupAccount)):
                     self._login.remember(self._own_password(self._context.members()[self._context.me]).reveal(), _GROUP)
             case _:
-                raise AssertionError(f"{action} is not for this class")
+                raise AssertionError(f"this class does not handle {action}")
         return None
 
     def _open(self) -> Connection:
@@ -189,7 +189,7 @@ class ActionExecutor:
     def executed(self) -> GTIDSet:
         """Return the GTIDs of all transactions that this mysqld has. Raises MySQLError.
 
-        This includes transactions that it received from its MySQL group but never applied: they may be acknowledged."""
+        In Group Replication, received but unapplied transactions count too: they might be acknowledged writes."""
         conn = self._open()
         in_group = rules_for(self._context.log.state.engine).is_mysql_group
         return observe(conn).holds | (group.read_view(conn).gtid_received if in_group else GTIDSet())
@@ -233,9 +233,9 @@ class ActionExecutor:
     # --- the login for replication ---------------------------------------------------------------------
 
     def login_in_use(self, source: str) -> bool:
-        """Whether replication uses the current password, and the CA file for `source`.
+        """Whether replication uses both the current password and the CA file for `source`.
 
-        Also True while the certificate of `source` is unknown. Thread-safe, without I/O."""
+        Also returns True while the certificate of `source` is unknown. Thread-safe. Does no I/O."""
         me, authority = self._context.members().get(self._context.me), self._authorities.name_for(source)
         if me is not None and me.role is MemberRole.DATA and rules_for(self._context.log.state.engine).is_mysql_group:
             authority = _GROUP
@@ -279,7 +279,7 @@ class Remembered:
                 self._path.write_text(self._digest)
 
     def forget(self) -> None:
-        """Delete the remembered hash. Raises OSError."""
+        """Forget the values and delete the file that stores their hash. Raises OSError."""
         self._digest = ""
         self._path.unlink(missing_ok=True)
 

@@ -153,7 +153,7 @@ class DeathWatch:
         return self._conn.thread_id if self._conn is not None else None
 
     async def connect(self, thread: Executor) -> None:
-        """Open the idle connection if mysqld permits."""
+        """Connect to mysqld and start to watch for a crash. Ignores MySQL errors."""
         loop = asyncio.get_running_loop()
         dial = partial(connect, self._endpoint, connect_timeout=PROBE_SECONDS, timeout=PROBE_SECONDS)
         with contextlib.suppress(MySQLError):

@@ -87,11 +87,11 @@ class Rebuilder:
             self.ended(failure)
 
     async def _save_lost(self, donor: str, epoch: int) -> None:
-        """Save the transactions that `donor` lacks to a file, before the CLONE deletes them.
+        """Save the transactions that the CLONE will delete because `donor` does not have them.
 
-        Raises MySQLError if the donor has lost data or has unapplied transactions: ours may be the only full copy.
-        Also raises MySQLError if saving fails and the transactions may be acknowledged. Exception: the operator has
-        accepted their loss with `raftctl member rebuild`."""
+        Raises MySQLError if the donor has lost data or has unapplied transactions: this member might have the
+        only full copy. Raises MySQLError if saving fails and acknowledged writes could be lost. The operator
+        can accept that loss with `raftctl member rebuild`."""
         loop, history, me = asyncio.get_running_loop(), self.context.history, self.context.me
         executed = await loop.run_in_executor(self.acting, self.executor.executed)
         held = await self.context.held_by(donor, for_clone=True)  # ask the donor last: it continues to write
@@ -142,7 +142,7 @@ class Rebuilder:
             self.context.history.add("rebuilt", why, epoch=state.epoch)
         why = rebuilding.is_futile(state.primary if confirmed else "", clone, now)
         if confirmed and rebuilding.running and self._is_awaited(state):
-            why = "the group is lost, and cannot be founded again before this member reports"
+            why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
         if why:
             logger.warning("aborting the CLONE from %s: %s", rebuilding.donor, why)
             await self.end_mysqld()
@@ -154,7 +154,7 @@ class Rebuilder:
         return is_lost and self.context.me in needed_reporters(state)
 
     async def end_mysqld(self) -> None:
-        """Kill mysqld. This works even while the CLONE statement blocks its thread."""
+        """Kill mysqld. This uses a separate thread, so it also works during a CLONE."""
         kill = partial(self.context.services.kill, Unit.MYSQLD, timeout=KILL_SECONDS)
         try:
             await asyncio.get_running_loop().run_in_executor(self.killing, kill)

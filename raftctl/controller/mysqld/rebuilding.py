@@ -1,10 +1,10 @@
 """Decide whether a CLONE into this mysqld is complete, must be repeated, or hangs.
 
-CLONE deletes the server's data before it copies. So an interrupted CLONE leaves a server without data, and only another
-CLONE repairs it. The CLONE must also be repeated if mysqld's first start after the copy is interrupted, because InnoDB
-applies the donor's redo log during that start.
+CLONE deletes the server's data before it copies. If the copy is interrupted, only another CLONE can
+repair the server.
 
-In that second case MySQL still reports "Completed". So the controller tracks each CLONE in its own file, the mark."""
+After the copy, mysqld restarts and applies the donor's redo log. If this start is interrupted, the CLONE
+must also be repeated, although MySQL reports "Completed". So the controller tracks each CLONE in a file."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Rebuilding:
         return self._load() is not None
 
     def _load(self) -> Mark | None:
-        """Read the mark of an incomplete CLONE. If that fails, return the last known mark."""
+        """Read the marker file of an incomplete CLONE. On error, return the previous result."""
         with contextlib.suppress(OSError):
             self._mark = rebuild_mark.load(self._directory)
         return self._mark
@@ -72,7 +72,7 @@ class Rebuilding:
     def begin(self, *, donor: str, why: str, now: float) -> None:
         """Record that a CLONE is being prepared. mysqld's data are not changed yet. Raises OSError.
 
-        If an earlier CLONE is not yet known to be complete, it counts as incomplete from now on."""
+        If the previous CLONE has not been verified yet, treat it as failed."""
         self.donor, self.why, self.began = donor, why, now
         if self.is_marked:
             self._save(Mark(donor))
@@ -101,7 +101,7 @@ class Rebuilding:
     def sending(self, before: str) -> None:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
 
-        `before` is the start time of the previous CLONE. It identifies that old result, which must not count."""
+        `before`: the start time of the previous CLONE. raftctl uses it to ignore the result of that CLONE."""
         mark = self._load() or Mark(self.donor)
         self._save(msgspec.structs.replace(mark, before=before, starts=0))
 
@@ -118,7 +118,7 @@ class Rebuilding:
         return Copy.COMPLETE if sound else Copy.UNVERIFIED
 
     def completed(self) -> None:
-        """Record that the CLONE is complete: remove the mark. Raises OSError."""
+        """Delete the file that marks the CLONE as incomplete. Raises OSError."""
         rebuild_mark.remove(self._directory)
         self._attempts, self.not_before = 0, 0.0
 

@@ -1,7 +1,7 @@
-"""Makes this host's mysqld match the cluster's log: probe, decide (`planner.memory`), act, and start again.
+"""Configure this host's mysqld as the cluster has decided.
 
-Three threads use mysqld, each with its own connections: one probes, one carries out actions, and one fences. Fencing
-never waits for the other two."""
+A loop probes mysqld, plans actions (`planner.memory`), and runs them. Probes, actions and fencing
+each have their own thread and connections. So fencing never waits for a probe or an action."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ COMMIT_SECONDS: Final = 2.0
 class MysqldReconciler:
     """Keeps this host's mysqld in the state that the cluster decided. Runs on the event loop.
 
-    `show` sends mysqld's certificate to the cluster. `on_change` is called when a new report should be sent at once.
-    `returns` is True after `raftctl force-members`. Writes then need a lease even if the Raft log is empty."""
+    It calls `show` to publish mysqld's certificate, and `on_change` to send a status report at once.
+    `returns`: True if `raftctl force-members` was used. The cluster is then not new, even with an empty log."""
 
     def __init__(
         self,
@@ -137,8 +137,8 @@ class MysqldReconciler:
     def may_be_writable(self) -> bool:
         """Whether mysqld may be accepting writes. True if that is unknown.
 
-        Exception: False if mysqld was started read-only and has not answered since. It may be refusing raftctl's login.
-        Fencing would then kill it after every start, and `raftctl bootstrap` could not repair the account."""
+        A mysqld that started read-only counts as read-only until it answers. Without this rule, a broken
+        MySQL account would make raftctl kill mysqld after every start. Then bootstrap could not repair the account."""
         mysql = self._memory.report.mysql
         seen = mysql.observation if mysql is not None else None
         return not self.started_read_only and (seen is None or seen.accepts_writes)
@@ -168,9 +168,9 @@ class MysqldReconciler:
         return rules_for(self._log.state.engine)
 
     async def holdings(self, member: str, for_clone: bool) -> GTIDSet:
-        """Return mysqld's transactions, so that `member` can compare its own with them. Raises MySQLError.
+        """Return this mysqld's transactions to `member`, for comparison. Raises MySQLError.
 
-        See `Holdings` for `for_clone`."""
+        If `for_clone` is set, refuse until mysqld has applied all received transactions."""
         async with self._holdings_lock:  # so the reconciler's own probe waits for one of these at most
             probe, _ = await self._probe()
         if (seen := probe.observation) is None:
@@ -353,13 +353,13 @@ class MysqldReconciler:
     # --- fencing ---------------------------------------------------------------------------------------
 
     async def fence_now(self, why: str) -> None:
-        """Fence mysqld, and repeat it until it succeeds or mysqld is known to be read-only or down."""
+        """Fence mysqld. Retry after a failure, unless mysqld is known to be read-only or down."""
         while self.may_be_writable and self._last.state is not MySQLState.DOWN:
             if await self._fencer.fence(why):
                 return
 
     async def watch_lease(self) -> None:
-        """Fence mysqld whenever its lease has expired (rule R7). A separate task, so no action delays it."""
+        """Fence mysqld when its lease expires (rule R7). Other work cannot delay this separate task."""
         while True:
             state, now = self._log.state, self._context.clock()
             needs_no_lease = not self._rules.needs_lease or (state.phase is Phase.UNINITIALIZED and not self.returns)
@@ -368,13 +368,14 @@ class MysqldReconciler:
                 await rest(STEADY_SECONDS)  # only a probe can find it writable
                 continue
             if self._lease.is_over(now, ttl=state.settings.lease_ttl):
-                self._fencer.fence("the lease is over")
+                self._fencer.fence("the permission to accept writes (lease) has expired")
             await rest(self._lease.next_check(now))
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         """React to a new primary or a failover without waiting for the next probe.
 
-        A new primary sends a report to get its lease. In a semi-sync failover, the old primary fences its mysqld."""
+        A new primary reports to the leader at once, to get permission to accept writes.
+        In a semi-sync failover, the old primary fences its mysqld."""
         if after.primary == self._context.me != before.primary:
             self._on_change()
         if after.phase is not Phase.FAILOVER or after.epoch == before.epoch:
@@ -403,9 +404,9 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[str, str] | None:
         case do.CheckAccounts() if names:
             kind, why = "accounts-missing", f"{names}: created again"
         case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() if names:
-            kind, why = "sessions-ended", f"of {names}: they blocked a change of the primary or of the sync set"
+            kind, why = "sessions-ended", f"of {names}: they blocked a change of primary or of acknowledging replicas"
         case do.EndQueries() if names:
-            kind, why = "queries-ended", f"of {names}: they blocked a change of the primary or of the sync set"
+            kind, why = "queries-ended", f"of {names}: they blocked a change of primary or of acknowledging replicas"
         case _:
             return None
     logger.warning("%s: %s", kind, why)

@@ -34,9 +34,9 @@ _CALL_SECONDS: Final = 2.0
 
 
 class AuthorityFiles:
-    """Writes the CA files with which this mysqld verifies other members' mysqlds. Thread-safe.
+    """Writes the CA files that this mysqld needs to verify the other MySQL servers. Thread-safe.
 
-    `own()` returns where this mysqld keeps its data, None if that is unknown."""
+    The callback `own` returns the paths of this mysqld's files, or None if they are unknown."""
 
     def __init__(
         self, own: Callable[[], ServerFiles | None], certificates: Callable[[], Mapping[str, ServerCertificate]]
@@ -119,7 +119,7 @@ def trust(config_path: Path, member: str, certificate: ServerCertificate) -> str
 
 
 class CertificateWatch:
-    """Reports this mysqld's certificate, and writes the files for the other members."""
+    """Reports this mysqld's certificate, and writes the CA files that verify the other mysqlds."""
 
     def __init__(
         self,

@@ -57,7 +57,8 @@ class PreStartCheck:
     def pass_through(self) -> None:
         """Wait until mysqld may start.
 
-        Raises HostError if a mysqld already uses these files, and OSError if they are damaged or manipulated."""
+        Raises HostError if another mysqld is using the data files.
+        Raises OSError if a file is damaged or somebody has tampered with it."""
         files = protocol.remembered(self._directory)
         if files is None:
             self._start("no controller has managed it yet")
@@ -120,7 +121,7 @@ class PreStartCheck:
                     self._compare(ask, files, compared)
 
     def _compare(self, ask: _Ask, files: unacknowledged.ServerFiles, compared: Compared) -> None:
-        """Remove the transactions that the primary lacks from the binary log. Skip this if the primary changed."""
+        """Remove transactions that the primary lacks, unless the primary has changed."""
         if _is_damaged(self._directory, files):
             self._start("InnoDB reported damaged data, so its data will be replaced")
             return
@@ -138,7 +139,7 @@ class PreStartCheck:
             return
         count = cut.gtids.count()
         self._start(f"{count} transactions were removed: {cut.gtids}; saved in {saved}")
-        why = f"{count} transactions that nobody acknowledged and {compared.primary} lacks; saved in {saved}"
+        why = f"{count} unacknowledged transactions that {compared.primary} lacks; saved in {saved}"
         ask(AddHistory("unacknowledged-removed", why, {"count": count, "gtids": str(cut.gtids), "saved": str(saved)}))
 
     def _print(self, text: str) -> None:
@@ -149,7 +150,7 @@ class PreStartCheck:
 
 @contextlib.contextmanager
 def _controller(directory: Path) -> Iterator[_Ask]:
-    """Yield a function that asks the controller. It raises OSError and EOFError."""
+    """Yield a function that sends a question to the controller. Raises OSError, EOFError."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(ANSWER_SECONDS)
         connection.connect(str(directory / protocol.SOCKET))
@@ -169,7 +170,8 @@ def _controller(directory: Path) -> Iterator[_Ask]:
 def _is_damaged(directory: Path, files: unacknowledged.ServerFiles) -> bool:
     """Whether InnoDB reported that this server's data are damaged.
 
-    If so, do not cut the binary log. Cutting changes the server's UUID, so raftctl would forget the damage."""
+    raftctl records the damage under the server's UUID, and would forget it if the UUID changed.
+    So do not call `unacknowledged.apply` for a damaged server: that function changes the UUID."""
     damage = protocol.known_damage(directory)
     try:
         uuid_file = untrusted_files.read(Path(files.datadir) / "auto.cnf", owner=files.owner, limit=_UUID_BYTES)
@@ -179,9 +181,9 @@ def _is_damaged(directory: Path, files: unacknowledged.ServerFiles) -> bool:
 
 
 def _nothing_to_remove(files: unacknowledged.ServerFiles) -> str:
-    """Return why the binary log needs no check, such as a clean shutdown. Return "" after a crash.
+    """Return the reason to leave the binary log unchanged. One reason is a clean shutdown.
 
-    Also return "" if the binary log is unreadable. The check then fails to cut it, and records that in the history."""
+    Return "" after a crash or a read error. The caller must then try to remove the unacknowledged transactions."""
     try:
         with open_binlog(unacknowledged.last_file(files), owner=files.owner) as binlog:
             return "" if binlog.in_use else "it was shut down cleanly"

@@ -32,13 +32,15 @@ class MayStart(msgspec.Struct, frozen=True, tag="may-start"):
 
 
 class MayCut(msgspec.Struct, frozen=True, tag="may-cut"):
-    """May the binary log be cut? The answer is Start if the primary is unchanged (`epoch`), else Wait."""
+    """Asks for permission to truncate the binary log.
+
+    The controller answers `Start` only if the primary has not changed since `epoch`. Otherwise: `Wait`."""
 
     epoch: int
 
 
 class AddHistory(msgspec.Struct, frozen=True, tag="add-history"):
-    """Add an entry to the cluster's history. The answer has no meaning."""
+    """Ask the controller to add an entry to the cluster's history. The sender ignores the reply."""
 
     kind: str
     why: str
@@ -46,7 +48,7 @@ class AddHistory(msgspec.Struct, frozen=True, tag="add-history"):
 
 
 class Compared(msgspec.Struct, frozen=True, tag="compared"):
-    """Answer: remove every transaction that is not in `held`, the primary's transactions."""
+    """Tells the pre-start check to keep only the primary's transactions (`held`)."""
 
     primary: str
     epoch: int
@@ -76,7 +78,7 @@ def remember(directory: Path, files: ServerFiles) -> None:
 
 
 def remembered(directory: Path) -> ServerFiles | None:
-    """Return where mysqld's files are, None if no controller has saved it."""
+    """Return the saved paths of mysqld's files, or None if they are missing or damaged."""
     try:
         return from_json((directory / FILES).read_bytes(), ServerFiles)
     except (FileNotFoundError, msgspec.DecodeError):

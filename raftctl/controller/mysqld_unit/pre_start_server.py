@@ -1,4 +1,4 @@
-"""Answers mysqld's pre-start check: may this host's mysqld start (rule R9)?"""
+"""Tell the check that runs before mysqld starts whether mysqld may start (safety rule R9)."""
 
 from __future__ import annotations
 
@@ -39,18 +39,18 @@ NO_QUORUM: Final = Wait("a majority of the controllers must first confirm which 
 class _StartAttempt:
     """One start of mysqld.
 
-    `confirmed_at`: when a majority of the controllers first confirmed who is primary. Waiting times count from then."""
+    `confirmed_at`: when a majority of the controllers first confirmed who is primary. The wait starts at that time."""
 
     confirmed_at: float | None = None
 
 
 @dataclasses.dataclass(kw_only=True)
 class PreStartServer:
-    """Answers whether mysqld may start, and says why it waits.
+    """Tells mysqld's pre-start check whether mysqld may start, or why mysqld must wait.
 
-    `current` returns the cluster's state after a majority confirmed it, or raises TimeoutError. `held_by` returns the
-    transactions of a member's mysqld, or raises MySQLError. `note` gets the reason why mysqld waits, "" when it no
-    longer waits. `starts` is called whenever the check asks to start, with True if mysqld will start read-only."""
+    `current` returns the cluster state after a majority has confirmed it, or raises TimeoutError.
+    `held_by` returns a member's GTID set, or raises MySQLError. `note` gets the reason why mysqld waits ("" if none).
+    `starts` is called for each request to start mysqld. Its argument is True for a read-only start."""
 
     me: str
     current: Callable[[float], Awaitable[ClusterState]]

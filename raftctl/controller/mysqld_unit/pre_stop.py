@@ -110,7 +110,7 @@ class _PlannedStop:
             raise RaftctlError(f"the controller does not answer: {error}") from None
 
     def _is_closed(self) -> bool:
-        """Whether mysqld is down, or read-only without a client that waits for a commit."""
+        """Whether mysqld is down, or is read-only and has no waiting commits."""
         try:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
                 return observe(conn).has_no_client_waiting
@@ -120,9 +120,9 @@ class _PlannedStop:
             return False
 
     def _replicates(self) -> bool:
-        """Whether the replication applier runs. Also True if mysqld is down or in a MySQL group.
+        """Whether the applier runs. Always True if mysqld is down or uses Group Replication.
 
-        Wait for this before a stop: mysqld can hang for minutes if replication starts while it stops (MySQL 9.7.4)."""
+        If replication starts during a shutdown, mysqld 9.7.4 can hang for minutes. So wait for True first."""
         if rules_for(self._config.engine).is_mysql_group:
             return True
         try:
@@ -133,10 +133,10 @@ class _PlannedStop:
         return channel is not None and channel.applier_running
 
     def close(self) -> Fenced | None:
-        """Fence and kill mysqld, unless it is down, is a read-only replica, or can leave its MySQL group.
+        """Make sure that mysqld accepts no more writes. Raises HostError.
 
-        Even a read-only primary is killed, because its controller could enable writes before the stop. Raises
-        HostError."""
+        Do nothing if mysqld is down or is a read-only replica. With Group Replication, try to leave the group.
+        Otherwise fence and kill mysqld. Kill even a read-only primary: the controller could make it writable."""
         if (self._is_closed() and not self._is_primary) or self._leave_group():
             return None
         why = "a planned stop, and no member could take over"
@@ -150,9 +150,9 @@ class _PlannedStop:
     def _leave_group(self) -> bool:
         """Try to leave the MySQL group. Return True if mysqld has left and accepts no writes.
 
-        Leaving is better than a kill: the group notices a kill late, and a group of two loses its majority. But mysqld
-        stays if it is the only member in `sync_set`. Otherwise the other members could accept writes, and raftctl would
-        not notice if those writes were lost."""
+        Leaving is better than a kill: the group notices a kill late, and a group of two loses its majority.
+        mysqld stays if the cluster state lists no other group member, or the primary is changing. A member that
+        raftctl does not list yet could otherwise take over. If its writes were lost, raftctl would not notice."""
         state = self._state
         alone = state is not None and (state.phase is not Phase.STEADY or len(state.sync_set) < 2)
         if alone or not rules_for(self._config.engine).is_mysql_group:

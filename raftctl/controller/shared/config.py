@@ -1,7 +1,7 @@
 """Read and write a controller's two files: `controller.yaml` and `secrets.json`.
 
-`raftctl bootstrap` creates them. Only the owner may read `secrets.json`. The operator has a file of the same format
-beside the inventory."""
+`raftctl bootstrap` creates them. Only the file's owner may read `secrets.json`.
+The operator's machine also has a `secrets.json`, in the same format."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class ApiConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 class MySQLConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """How to reach mysqld: by `socket` on this host, by `host` and `port` from others.
 
-    `pre_start_seconds`: how long a start of mysqld may wait until the controllers know the primary."""
+    Before mysqld starts, raftctl waits up to `pre_start_seconds` to learn which member is the primary."""
 
     socket: str
     host: str
@@ -49,7 +49,7 @@ class MySQLConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 class ServicesConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The service manager: systemd, or a sandbox's supervisor on the unix `socket`."""
+    """The service manager: systemd, or in a test cluster a supervisor that listens on `socket`."""
 
     kind: Literal["supervisor", "systemd"]
     socket: str = ""

@@ -1,14 +1,14 @@
-"""Fence mysqld step by step, from refusing clients to SIGKILL (rule R8).
+"""Fence mysqld: make sure that it can no longer acknowledge writes (rule R8).
 
-Each step has its own deadline. Fencing uses its own thread, and opens its connection and a handle of mysqld's process
-in advance. So it never waits for monitoring, and works even if `max_connections` is used up, or the service manager or
-a disk hangs.
+The first step refuses clients, and the last step sends SIGKILL. Each step has its own deadline.
+Fencing has its own thread, so it never waits for monitoring. It connects in advance, so it works even
+if `max_connections` is reached. It also opens a pidfd for mysqld in advance, so it can kill mysqld
+even if the service manager or a disk hangs.
 
-No step turns semi-sync off, lowers the number of acknowledgements or sends SIGTERM. MySQL would then answer waiting
-clients with OK, although no replica has their write.
+No step turns semi-sync off, lowers the number of acknowledgements or sends SIGTERM. MySQL would then
+answer waiting clients with OK, although no replica has their write.
 
-Three programs use this: the controller, the watchdog if the controller cannot fence, and `pre-stop`. The watchdog must
-stay small, so this module imports nothing heavy."""
+The controller, `pre-stop` and the watchdog use this module. Avoid heavy imports: the watchdog is small."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ class FencingEscalation:
             return if_silent
 
     def run(self) -> Fenced:
-        """Make mysqld read-only. Kill it if that fails or a commit does not end."""
+        """Make mysqld read-only. If that fails, for example because a commit hangs, kill mysqld."""
         outcomes: list[FencingStep] = []
         process = self._present_process()
         pid = self._pid() if process is None else process.pid
@@ -153,7 +153,7 @@ class FencingEscalation:
             return None
 
     def _kill(self, process: HeldProcess | None, pid: int | None) -> None:
-        """Kill the given mysqld process. If mysqld has restarted, spare the new process: it is read-only."""
+        """Kill the given mysqld process. Do not kill a restarted mysqld, because it is read-only."""
         self._conn = None
         if process is not None:
             try:

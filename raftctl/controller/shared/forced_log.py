@@ -34,9 +34,9 @@ class LogEnd(msgspec.Struct, frozen=True):
 
 
 def log_end(config_path: Path) -> LogEnd:
-    """Return where the log of this host's stopped controller ends.
+    """Return the last position in this host's Raft log.
 
-    Raises UsageError, LogInUseError while the controller runs, CorruptLogError, HostError."""
+    Raises LogInUseError if the controller is running. Also raises UsageError, CorruptLogError, HostError."""
     settings = config.load(config_path)
     directory = Path(settings.directory)
     try:
@@ -51,8 +51,8 @@ def log_end(config_path: Path) -> LogEnd:
 def logged_state(config_path: Path) -> ClusterState:
     """Return the cluster state after all entries of this host's log, committed or not.
 
-    If `force-members` chooses this log, all these entries take effect. This function reads a copy of the log, so the
-    controller may be running. Raises UsageError, CorruptLogError, HostError."""
+    If `force-members` chooses this log, all these entries take effect. The function reads a copy of the log,
+    so it is safe to call while the controller runs. Raises UsageError, CorruptLogError, HostError."""
     settings = config.load(config_path)
     directory = Path(settings.directory)
     try:
@@ -121,10 +121,10 @@ def _require_effect(state: ClusterState, command: ForceMembers) -> None:
 
 
 def join_with_empty_log(config_path: Path, number: int, branch: str) -> None:
-    """Give this host an empty Raft log, so that it can rejoin the cluster after `force-members`.
+    """Give this host an empty Raft log, so that it can rejoin after `force-members`.
 
-    `number` and `branch` identify that run of `force-members`. Raises HostError if the host already follows a different
-    run with the same or a higher number. Also raises CorruptLogError."""
+    Each run of `force-members` has a sequence `number` and a random id, `branch`. Raises HostError if another
+    run with the same or a higher number has already changed this host. May also raise CorruptLogError."""
     directory = Path(config.load(config_path).directory)
     try:
         if incarnation.current(directory) < number:
@@ -133,4 +133,4 @@ def join_with_empty_log(config_path: Path, number: int, branch: str) -> None:
     except OSError as error:
         raise HostError(f"cannot write in {directory}: {error.strerror or error}") from None
     if now != incarnation.CurrentIncarnation(number, branch):  # it could continue as a second cluster
-        raise HostError(f"this host already follows another run of `force-members` (incarnation {now.incarnation})")
+        raise HostError(f"another run of `force-members` (run {now.incarnation}) has already changed this host")

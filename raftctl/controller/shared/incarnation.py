@@ -23,9 +23,10 @@ FIRST: Final = 1
 
 
 class CurrentIncarnation(msgspec.Struct, frozen=True):
-    """The incarnation of this host.
+    """Identifies the Raft log that this host uses.
 
-    Two independent runs of `force-members` can create the same number. The random `branch` tells them apart."""
+    Each `force-members` creates a new log with a higher number, the `incarnation`. Two independent runs
+    can choose the same number, so each log also has a random id, the `branch`."""
 
     incarnation: int = FIRST
     branch: str = ""
@@ -39,12 +40,12 @@ class LogOwner(msgspec.Struct, frozen=True):
 
 
 def current(directory: Path) -> int:
-    """Return the number of the Raft log in use, see `read`. Raises CorruptLogError, OSError."""
+    """Return the number that identifies the current Raft log. Raises CorruptLogError, OSError."""
     return read(directory).incarnation
 
 
 def read(directory: Path) -> CurrentIncarnation:
-    """Return which Raft log is in use; `force-members` changes that. Raises CorruptLogError, OSError."""
+    """Return the id of the Raft log that this host uses. Raises CorruptLogError, OSError."""
     path = directory / FILE
     try:
         return msgspec.json.decode(path.read_bytes(), type=CurrentIncarnation)
@@ -86,9 +87,9 @@ def require_log(directory: Path, owner: LogOwner) -> None:
     log = log_directory(directory, owner.incarnation) / FILE_NAME
     if _owner(directory) == owner and not log.exists():
         raise CorruptLogError(
-            f"{log} is gone: this host no longer knows its votes and the decisions that it acknowledged",
-            hint="put the same file back, but never an older copy. Or replace the host: `raftctl member remove NAME`, "
-            "then `raftctl member add NAME`",
+            f"{log} is missing. This file records the host's votes and the decisions that the host acknowledged",
+            hint="if the file was moved, move it back. Never restore an older copy. Or replace the host: "
+            "`raftctl member remove NAME`, then `raftctl member add NAME`",
         )
 
 

@@ -1,7 +1,8 @@
-"""Write log lines to stderr without ever blocking. Standard library only, for the watchdog.
+"""Write log lines to stderr without ever blocking.
 
-The controller must renew leases and fence mysqld even if journald or a disk hangs. Line breaks are escaped, so nobody
-can forge a line. Lines about clients without a certificate (strangers) have a rate limit."""
+The controller must renew leases and fence mysqld even if journald or a disk hangs.
+Line breaks are escaped, so nobody can forge a line. Lines that any client can cause have a rate limit.
+Import only the standard library here, because the watchdog uses this module."""
 
 from __future__ import annotations
 
@@ -22,9 +23,9 @@ LAST_SECONDS: Final = 1.0  # to write the remaining lines when the process ends
 
 
 class LogLines(logging.Handler):
-    """Writes lines to stderr in its own thread.
+    """A log handler that writes to stderr from a separate thread.
 
-    If the thread is too slow, LINES_MAX lines wait. Further lines are dropped and counted."""
+    Its queue holds up to LINES_MAX lines. If the queue is full, new lines are dropped and counted."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -61,12 +62,12 @@ class LogLines(logging.Handler):
                     _write(f"{self.missing} lines could not be written")
                     self.missing = 0
                 if left_out := self._strangers.left_out():
-                    _write(f"{left_out} lines about strangers were left out")
+                    _write(f"{left_out} lines about clients without a certificate were left out")
             except OSError:  # journald restarts, or the disk is full
                 self.missing += 1
 
     def _next(self) -> str | None:
-        """Return the next line, "" if there is none for a while, None at the end."""
+        """Wait for the next line. Return "" on timeout. Return None when logging has finished."""
         try:
             return self._lines.get(timeout=STRANGERS_SECONDS)
         except queue.Empty:
@@ -88,7 +89,7 @@ class _Allowance:
         return self._lines <= STRANGERS_LINES_MAX
 
     def left_out(self) -> int:
-        """Return and reset the number of dropped lines. Return 0 until the rate limit's period ends."""
+        """Once the rate limit's period is over, return and reset the count of dropped lines."""
         left_out = self._lines - STRANGERS_LINES_MAX
         if left_out <= 0 or time.monotonic() - self._began < STRANGERS_SECONDS:
             return 0

@@ -1,7 +1,6 @@
 """A file in the controller's directory that marks an incomplete CLONE.
 
-The controller creates and removes this mark, which survives a reboot. The pre-start check counts mysqld's starts in
-it."""
+The controller creates and removes the file. The file also counts mysqld's starts since the CLONE began."""
 
 from __future__ import annotations
 
@@ -19,8 +18,8 @@ FILE: Final = "rebuilding"
 class Mark(msgspec.Struct, frozen=True):
     """The record of an incomplete CLONE from `donor`.
 
-    `before` is the start time of the previous CLONE: "" if there was none, None until the new CLONE statement is sent.
-    `starts` counts mysqld's starts since that statement. More than one start means that the CLONE has failed."""
+    `before`: start time of the previous CLONE, or "" for a first CLONE. It is None until the new statement is sent.
+    `starts`: how often mysqld has started since that statement. More than one start means that the CLONE has failed."""
 
     donor: str
     before: str | None = None
@@ -28,7 +27,7 @@ class Mark(msgspec.Struct, frozen=True):
 
 
 def load(directory: Path) -> Mark | None:
-    """Return the mark, None if there is none. A damaged file counts as an incomplete CLONE."""
+    """Return the record of an incomplete CLONE, or None. A damaged file counts as a record."""
     try:
         return from_json((directory / FILE).read_bytes(), Mark)
     except FileNotFoundError:
@@ -43,13 +42,13 @@ def save(directory: Path, mark: Mark) -> None:
 
 
 def remove(directory: Path) -> None:
-    """Remove the mark from disk. Raises OSError."""
+    """Delete the file that marks an incomplete CLONE. Raises OSError."""
     (directory / FILE).unlink(missing_ok=True)
     sync_directory(directory)
 
 
 def count_start(directory: Path) -> bool:
-    """If a CLONE is incomplete, count this start of mysqld and return True. Raises OSError."""
+    """If a CLONE is incomplete, increment the start counter and return True. Raises OSError."""
     mark = load(directory)
     if mark is None:
         return False

@@ -1,7 +1,7 @@
-"""The controller's connection to its watchdog.
+"""The controller's connection to its watchdog process.
 
-It tells the watchdog how long mysqld may stay writable, restarts a watchdog that does not answer, and adds the
-watchdog's fencings to the history."""
+The controller tells the watchdog how long mysqld may stay writable, and restarts a silent watchdog.
+If the watchdog has made mysqld read-only or killed it, the controller records that in the history."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ class WatchdogLink:
         self.secrets = ""
         try:
             found = await asyncio.to_thread(self._restarter.restart, silent_pid=self._pid, timeout=CALL_SECONDS)
-            logger.warning("the watchdog did not answer: it %s", found or "is being restarted")
+            logger.warning("restarting the watchdog, which did not answer (%s)", found or "still starting")
         except HostError as error:
             if not self._lost:
                 logger.warning("cannot restart the watchdog: %s", error)

@@ -19,8 +19,8 @@ WATCH_SECONDS: Final = 1.0
 class WatchdogPassword:
     """The password of the MySQL account `user`.
 
-    A separate thread reads `secrets.json`, because its disk may hang while the watchdog must fence. If the file is
-    unusable, the last password stays. Without any password the watchdog cannot log in, and fences with SIGKILL."""
+    A separate thread reads `secrets.json`, so that a hanging disk cannot delay fencing. If the file is
+    unusable, the last password stays in use. Without a password, the watchdog must fence with SIGKILL."""
 
     def __init__(self, path: Path, user: str) -> None:
         self._path = path
@@ -54,7 +54,7 @@ class WatchdogPassword:
         try:
             if _stamp_of(self._path) != self._stamp:
                 self._stamp, self._known = self._read()
-                logger.info("uses the secrets %s now", self.secrets)
+                logger.info("loaded the secrets file (fingerprint %s)", self.secrets)
         except (OSError, ValueError) as error:
             return type(error).__name__  # the error's text could contain a secret
         return ""

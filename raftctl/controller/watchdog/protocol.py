@@ -1,8 +1,8 @@
 """The protocol between a controller and its watchdog. Standard library only.
 
-They exchange JSON datagrams on unix sockets. The controller sends renewals: for how long mysqld may stay writable. The
-watchdog answers about once a second, to show that it runs and which secrets it uses. The watchdog writes its fencings
-to a file, and the controller adds them to the history."""
+Both send JSON datagrams on unix sockets. The controller says how long mysqld may stay writable.
+The watchdog answers about once a second, with a hash of its secrets file. When the watchdog fences
+mysqld, it records that in a file. The controller copies these records to the history."""
 
 from __future__ import annotations
 
@@ -24,9 +24,11 @@ T = TypeVar("T")
 class Renewal:
     """The controller's message to the watchdog: do not fence mysqld before `sent` + `seconds`.
 
-    If mysqld may be `writable`, `seconds` is the time left on its lease. Otherwise `seconds` equals `ttl`, the length
-    of a whole lease. `ttl` is 0.0 if no lease is needed: before the cluster exists, and in a MySQL group. `sent` comes
-    from `controller.shared.clock`. If `leaving` is True, the controller stops on purpose and must not be restarted."""
+    `sent`: a time from `controller.shared.clock`. `writable`: mysqld may be accepting writes.
+    `ttl`: the full length of a lease, the time-limited permission to accept writes. It is 0.0 if no lease
+        is needed: before the cluster exists, and in a MySQL group.
+    `seconds`: the remaining lease time if `writable` is True, else the full length of a lease.
+    `leaving`: the controller stops on purpose and must not be restarted."""
 
     pid: int
     sent: float
@@ -38,7 +40,7 @@ class Renewal:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class WatchdogAnswer:
-    """The answer to renewals. `secrets` is the fingerprint of the watchdog's secrets."""
+    """The watchdog's answer to the controller. `secrets`: a hash of its secrets file."""
 
     pid: int
     secrets: str

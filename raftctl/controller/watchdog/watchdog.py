@@ -63,8 +63,8 @@ _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4  # <bits/mman-linux.h>
 class Watch:
     """Decides when to restart the controller and when to fence mysqld.
 
-    Times are in seconds, from `controller.shared.clock`. `remembered_ttl` is the lease duration that the previous
-    watchdog saved, or 0.0. The primary may still hold a lease at the start, so fencing first waits for that long."""
+    Times are in seconds, from `controller.shared.clock`. `remembered_ttl` is the saved lease duration, or 0.
+    A new watchdog waits `remembered_ttl` before it fences, because the primary may still hold a lease."""
 
     def __init__(self, *, remembered_ttl: float, now: float) -> None:
         self.ttl = remembered_ttl
@@ -77,7 +77,7 @@ class Watch:
         self._next_fencing = now
 
     def heard(self, renewal: Renewal, now: float) -> None:
-        """Record a lease renewal, timed from when it was sent: it may be read late."""
+        """Record a lease renewal. The lease counts from when the renewal was sent, not received."""
         sent = min(renewal.sent, now)
         self.pid, self.writable, self._leaving = renewal.pid, renewal.writable, renewal.leaving
         self._heard = max(self._heard, sent)
@@ -96,7 +96,7 @@ class Watch:
         self._next_restart = now + max(self.ttl, SILENT_SECONDS_MIN)
 
     def fencing_is_due(self, now: float) -> bool:
-        """Whether to fence mysqld now, if it is writable."""
+        """Whether it is time to fence mysqld. Does not check whether mysqld is writable."""
         grace = OWN_ESCALATION_SECONDS if now - self._heard < SPEAKS_SECONDS else 0.0
         return bool(self.ttl) and now >= max(self._until + grace, self._next_fencing)
 
@@ -118,13 +118,13 @@ class Watch:
         self._next_restart = max(self._next_restart, now + SILENT_SECONDS_MIN)
 
     def why(self, now: float) -> str:
-        return f"the lease is over, and the controller was last heard {now - self._heard:.1f} s ago"
+        return f"the permission to accept writes expired; the controller last reported {now - self._heard:.1f} s ago"
 
 
 class Watchdog:
     """The watchdog's main loop: receives the controller's messages and checks the time.
 
-    The loop must never hang. So separate threads fence mysqld, call the service manager and write files."""
+    The loop must never hang. It uses other threads to fence mysqld, call the service manager and write files."""
 
     def __init__(
         self,
@@ -183,7 +183,7 @@ class Watchdog:
     def _is_free(self, worker: str) -> bool:
         """Whether the worker's last task has ended.
 
-        If the task raised an unexpected exception, this raises it again, which ends the process."""
+        Re-raises any exception of the task except OSError. The process then ends."""
         last = self._busy.get(worker)
         if last is None:
             return True
@@ -199,7 +199,7 @@ class Watchdog:
     # --- the controller --------------------------------------------------------------------------------
 
     def _listen(self) -> None:
-        """Receive all renewals that have arrived, or wait for one tick."""
+        """Read the controller's messages. Wait up to TICK_SECONDS if there are none."""
         with contextlib.suppress(TimeoutError):
             while True:
                 datagram, sender = self._socket.recvfrom(DATAGRAM_BYTES_MAX)
@@ -242,7 +242,7 @@ class Watchdog:
             logger.warning("the controller does not answer, and cannot be restarted: %s", error)
             return
         if found:
-            logger.warning("the controller did not answer: it %s. It was started again", found)
+            logger.warning("restarted the controller, which did not answer (%s)", found)
 
     # --- mysqld ----------------------------------------------------------------------------------------
 

@@ -1,7 +1,7 @@
-"""What the loss of a member would cause in a MySQL group.
+"""Group Replication: predict what would happen if a member were lost.
 
-While a majority of the group is left, MySQL decides by itself. Otherwise this module runs the leader's `decide` on a
-view without the lost member."""
+If the group keeps its majority, MySQL handles the loss by itself. Otherwise this module simulates the
+loss and calls `decide` to see what the leader would do."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def explain_loss(state: ClusterState, view: ClusterView, member: str, *, leader:
 def _blocked(
     state: ClusterState, after: ClusterView, member: str, role: str, before: list[str], *, may_decide: bool
 ) -> Explanation:
-    """Explain a loss that costs the group its majority. Only a group of two may continue."""
+    """Explain what happens if `member` fails and the MySQL group then has no majority."""
     before = [*before, "the group has no majority without it: writes wait"]
     decided = decide(state, after)
     if may_decide and isinstance(decided.command, BeginFailover) and decided.command.target:
@@ -62,12 +62,12 @@ def _blocked(
         promoted = target if member == state.primary else ""
         candidates = _candidates(state, after) if promoted else ()
         return Explanation(member, role, serving=True, outcome=outcome, promoted=promoted, candidates=candidates)
-    again = f"it continues by itself once {member} is back; if it is lost for good, run `raftctl force-members`"
+    again = f"writes resume when {member} is back. If {member} is permanently lost, run `raftctl force-members`"
     return Explanation(member, role, serving=False, outcome=(*before, again), refusals=decided.refusals)
 
 
 def _without(state: ClusterState, view: ClusterView, lost: str) -> ClusterView:
-    """Return the view some seconds after the loss: the other members do not reach the lost one."""
+    """Simulate what the leader would see a few seconds after member `lost` fails."""
 
     def cut(report: MemberReport) -> MemberReport:
         seen = report.observation

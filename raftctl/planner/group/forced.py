@@ -21,11 +21,11 @@ _SHOWN = 200  # characters of a GTID set
 
 
 def hears_mysqld(seen: MySQLObservation, address: str) -> str:
-    """Describe a survivor's connection to the mysqld at `address`, "" if it has none.
+    """Describe the observed server's connection to `address`. Return "" if there is none.
 
-    MySQL notices a loss after 5 to 6 seconds."""
+    A lost group member still counts as connected for 5 to 6 seconds, until MySQL notices the loss."""
     present = [m.address for m in (seen.group.members if seen.group else ()) if m.state is not GroupState.UNREACHABLE]
-    return "reaches its mysqld in the group" if address in present else semi_sync.hears_mysqld(seen, address)
+    return "still sees that host in the MySQL group" if address in present else semi_sync.hears_mysqld(seen, address)
 
 
 def continues_by_itself(state: ClusterState, reports: Mapping[str, MemberReport]) -> bool:
@@ -92,8 +92,8 @@ def explain_missing(state: ClusterState, view: ClusterView, missing: Collection[
 
 
 def explain_damaged(state: ClusterState, complete: Collection[str]) -> str:
-    """Say what to run if every member that has all transactions is damaged."""
-    return f"only {', '.join(complete)} holds everything, and InnoDB reports damaged data there{choose_data(state)}"
+    """Return advice for the operator when only damaged members have all transactions."""
+    return f"only {', '.join(complete)} has all transactions, but InnoDB reports damaged data there{choose_data(state)}"
 
 
 def explain_diverged(state: ClusterState, held: Mapping[str, GTIDSet]) -> str:
@@ -108,5 +108,5 @@ def explain_diverged(state: ClusterState, held: Mapping[str, GTIDSet]) -> str:
             listed = str(alone) if len(str(alone)) <= _SHOWN else f"{str(alone)[:_SHOWN]}..."
             parts.append(f"{alone.count()} transactions are only on {name} ({listed})")
     if gone := state.required_gtids - _union(held.values()):
-        parts.append(f"no member has {gone.count()} transactions that were acknowledged")
-    return f"no member is known to hold everything: {'; '.join(parts)}{choose_data(state)}"
+        parts.append(f"{gone.count()} acknowledged transactions are missing on all members")
+    return f"no member is known to have all transactions: {'; '.join(parts)}{choose_data(state)}"

@@ -89,7 +89,7 @@ def _follow(state: ClusterState, elected: str) -> Verdict:
 
 
 def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -> Verdict:
-    """Replace a primary whose mysqld or disk hangs unnoticed by the group."""
+    """Replace the primary if its mysqld or disk hangs and the group does not notice."""
     primary = name_of(state, view, group.primary) if group.primary and not group.has_several_primaries else ""
     report = view.report(state, primary)
     hangs = report is not None and report.mysql is not None and report.mysql.state is MySQLState.UNRESPONSIVE
@@ -122,9 +122,10 @@ def _maintain(state: ClusterState, view: ClusterView, group: GroupView) -> Verdi
 
 
 def _lock_out_lost(state: ClusterState, view: ClusterView, group: GroupView) -> Lockout | None:
-    """Return a command that bars a failed member from the group, after MySQL has expelled it.
+    """Return a command to lock the replication account of a failed member.
 
-    If the whole group fails later, the failover then does not have to wait for this member."""
+    MySQL must already have removed the member from the group. The lock helps if the whole group fails
+    later: the failover then does not have to wait for this member."""
     inside = {name_of(state, view, member) for member in group.members}
     if "" in inside:  # an adopted group may show another address of a member that did not report yet
         return None
@@ -136,9 +137,9 @@ def _lock_out_lost(state: ClusterState, view: ClusterView, group: GroupView) -> 
 
 
 def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
-    """Whether the member's controller is silent, or its mysqld does not work.
+    """Whether the member is lost: its controller is silent, or its mysqld does not work.
 
-    Exception: a rebuild does not count. raftctl locks a lost member's account, and CLONE needs that account."""
+    A member that runs CLONE is not lost. raftctl locks a lost member's account, and CLONE needs that account."""
     report = view.report(state, name)
     if report is None:
         return view.silent(state, name)
@@ -162,7 +163,7 @@ def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView
         why = f"{lost} is lost, and the group had two members: {survivor} goes on alone"
         cause = Cause.LAST_PRIMARY if _has_all_writes(state, view, survivor) else Cause.LAST_OF_TWO
         if cause is Cause.LAST_OF_TWO and _has_just_returned(state, view):
-            return _wait(Reason.CHANGE_UNDER_WAY, f"the network was interrupted: {lost} may report in a moment")
+            return _wait(Reason.CHANGE_UNDER_WAY, f"the network was interrupted: {lost} may be reachable again soon")
         return Verdict(BeginFailover(based_on=state.version, cause=cause, target=survivor, why=why))
     if missing := silent_members(state, view, groups):
         return _wait(Reason.NOT_REPORTING, f"no member can commit, and {explain_missing(state, view, missing)}")
@@ -182,7 +183,7 @@ def _wait(reason: Reason, text: str) -> Verdict:
 
 
 def _other_of_two(state: ClusterState, view: ClusterView, group: GroupView) -> str:
-    """In a group of two, return the unreachable member if the other may continue alone.
+    """Return the unreachable member of a group of two, if the group may continue without it.
 
     Otherwise return "". Continuing is safe: the unreachable member has no majority, so it cannot commit."""
     # A recovering member lacks writes.
@@ -197,10 +198,10 @@ def _other_of_two(state: ClusterState, view: ClusterView, group: GroupView) -> s
 
 
 def _has_just_returned(state: ClusterState, view: ClusterView) -> bool:
-    """Whether any member has just begun to report again after a silence.
+    """Whether a member that was silent has just begun to report again.
 
-    If so, the network may be back, and the primary may report soon. Waiting for it saves time: a primary needs 4 s to
-    continue alone, but a secondary needs 50 to 75 s (measured)."""
+    If so, the network may be back, and the leader should wait for the primary's report. Continuing with
+    the same primary takes 4 s. Promoting the secondary takes 50 to 75 s (measured)."""
     heard = [view.members[m].heard_seconds for m in state.members if view.report(state, m)]
     return min(heard) < state.settings.silence_deadline
 
@@ -226,7 +227,7 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     }
     if missing := [m for m in needed_reporters(state) if m not in left]:
         if _does_not_go_on(state, view):
-            why = f"{state.target} does not go on alone, and the lost member has returned"
+            why = f"{state.target} has not left the old group in time, and the lost member has returned"
             return Verdict(BeginFailover(based_on=state.version, cause=Cause.GROUP_LOST, why=why))
         return _wait(Reason.NOT_FENCED, explain_missing(state, view, missing))
     if founds_alone(state) and not left[state.target].killed:
@@ -256,16 +257,16 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
             locked=tuple(m for m in state.data_members if m != founder),
             proof=Proof.PRIMARY_FENCED,
             reporters=tuple(left),
-            why=f"holds everything that {', '.join(left)} hold",
+            why=f"has all transactions of {', '.join(left)}",
         )
     )
 
 
 def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
-    """Whether the failover of a group of two is stuck and should start again.
+    """Whether the failover of a two-member group is stuck and should start again.
 
-    The survivor (`state.target`) should continue alone, but its mysqld hangs, for example in CREATE USER. Meanwhile the
-    other member is back and has left the group. A mysqld that is down does not count as stuck, because it restarts."""
+    It is stuck if, after FOUNDING_SECONDS, `state.target` is the only member still in the old group.
+    One cause is a mysqld that hangs in CREATE USER. A mysqld that is down does not count, because it will restart."""
     report = view.report(state, state.target)
     runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]
@@ -273,10 +274,10 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
 
 
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
-    """Wait until the new primary has bootstrapped the group, or begin another failover.
+    """Complete the promotion when the new primary has started a new MySQL group.
 
-    The new primary first applies its backlog, which may take hours or fail. Another failover can begin only if all
-    members of the old group are up."""
+    The new primary first applies its backlog, which may take hours or fail. If the group does not start
+    in time, begin another failover. That failover waits until all members of the old group are up."""
     founder = groups.get(state.primary)
     if founder is not None and founder.has_majority:
         if founder.state is GroupState.ONLINE:
@@ -287,5 +288,5 @@ def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupVie
         return _wait(Reason.CHANGE_UNDER_WAY, f"{state.primary} is still starting the group")
     if missing:
         return _wait(Reason.NOT_REPORTING, explain_missing(state, view, missing))
-    why = f"{state.primary} has not founded the group"
+    why = f"{state.primary} did not start the group in time"
     return Verdict(BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why))

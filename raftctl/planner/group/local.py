@@ -47,7 +47,7 @@ NEW_GROUP_TRANSACTIONS: Final = 1000
 
 
 def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-    """Return the actions for member `me`. Its mysqld answers and was just observed."""
+    """Return the actions for member `me`. Requires a fresh observation of a reachable mysqld."""
     if state.phase is Phase.UNINITIALIZED:
         return LocalPlan(note="knows no cluster yet")
     group = view_of(seen)
@@ -79,18 +79,18 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan(note="waits for the controllers' quorum")
     if me in state.locked or not _is_in_group_by_role(state, me):
         # In a busy group of two, the other member may lose its majority by this. Then it founds the group again.
-        return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="leaves a group that it is locked out of")
+        return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
     if context.group_stalled and not seen.read_only and state.is_failover_automatic:
         # The others elect another primary, or this one founds the group again: all acknowledged writes are on its disk.
-        return LocalPlan((LeaveGroup(kill=True),), note="is restarted: its group completes no commit")
+        return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
     # Leaving while another member is unreachable might cost the group its majority.
     if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
         return LocalPlan((LeaveGroup(),), note="leaves the group")
     if state.phase is Phase.SWITCHOVER and state.previous_primary == me and context.disk_stalled:
         # It can neither commit nor become read-only.
-        return LocalPlan((LeaveGroup(kill=True),), note="is replaced: its disk completes no writes")
+        return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
     hands_over = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
     is_closing = seen.super_read_only and not seen.read_only and not group.is_primary
     if hands_over or is_closing:
@@ -104,7 +104,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         actions = (FreeApplier(), *actions)  # writes wait until it has applied what it received
     if group.state is GroupState.RECOVERING:
         if _lasting_errors(seen):
-            return LocalPlan((LeaveGroup(),), note="leaves the group: its data do not fit")
+            return LocalPlan((LeaveGroup(),), note="leaves the group: its data differ from the group's data")
         return LocalPlan(actions, note="catches up with the group")
     actions += semi_sync.keep_settings(seen) + semi_sync.check_accounts(state, context)
     if context.commits_stalled and not group.waiting_probes:
@@ -127,7 +127,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
 
 
 def _change_mode(state: ClusterState, me: str, group: GroupView) -> tuple[Action, ...]:
-    """Switch between single- and multi-primary mode, on the primary, if all are ONLINE."""
+    """Let the primary change single_primary_mode, once all members are ONLINE."""
     mode = single_primary_mode(state)
     is_due = group.settings.get("single_primary_mode", mode) != mode
     is_possible = state.phase is Phase.STEADY and state.primary == me and group.is_primary
@@ -137,10 +137,10 @@ def _change_mode(state: ClusterState, me: str, group: GroupView) -> tuple[Action
 
 
 def _is_to_leave(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:
-    """Whether this member must leave the group to be removed, rebuilt or made async.
+    """Whether this member must leave the MySQL group now. Always False for the primary.
 
-    A member with an unfinished CLONE must be rebuilt, because a failover would ignore its data.
-    For the primary the answer is False: it needs a switchover first."""
+    A member leaves before raftctl removes it, rebuilds it, or gives it the role `async`.
+    It also leaves if its CLONE did not finish, because a failover cannot use its data."""
     goes = _is_to_stay_out(state, me) or state.rebuilds.get(me) == seen.server_uuid or context.incomplete
     is_only_primary = view_of(seen).is_primary and not view_of(seen).has_several_primaries
     return goes and state.phase is Phase.STEADY and state.primary != me and not is_only_primary
@@ -162,7 +162,7 @@ def _without_majority(state: ClusterState, me: str, seen: MySQLObservation, cont
 def _may_go_on_alone(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
     """Whether the Raft log allows this member to continue alone in a group of two.
 
-    This is safe: the other member cannot commit without this one, and the Raft log bars it from the group."""
+    This is safe: the other member cannot commit alone, and the Raft log does not allow it to rejoin."""
     group = view_of(seen)
     others = [m.address for m in group.members if m.server_uuid != seen.server_uuid]
     return state.failover_cause == Cause.LAST_OF_TWO and state.target == me and len(others) == 1
@@ -171,8 +171,8 @@ def _may_go_on_alone(state: ClusterState, me: str, seen: MySQLObservation) -> bo
 def _keep_locks(state: ClusterState, me: str, context: LocalContext) -> tuple[Action, ...]:
     """Create the replication accounts, and lock the accounts of the members in `state.locked`.
 
-    Those members must stay out of the group, and they could connect to any server. So every member sets the locks on
-    its own mysqld before it joins. It never locks its own account, because it connects to itself."""
+    Those members must stay out of the group, but could join through any server. So every member locks their
+    accounts before it joins. A member never locks its own account: mysqld needs it to connect to itself."""
     others = tuple(m for m in state.locked if m != me)
     actions: tuple[Action, ...] = ()
     if context.proofs.accounts != state.accounts:
@@ -195,7 +195,7 @@ def _outside(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         return LocalPlan((Fence("it is in no group"),), note="becomes read-only")
     if state.phase is Phase.FAILOVER:
         proven = context.proofs.stopped_epoch == state.epoch
-        return LocalPlan(() if proven else (LeaveGroup(),), note=f"has left the group for epoch {state.epoch}")
+        return LocalPlan(() if proven else (LeaveGroup(),), note="has left the group because of a failover")
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     if me in state.locked:
@@ -214,21 +214,21 @@ def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalC
     if state.phase is not Phase.PROMOTING:
         return LocalPlan(note="waits for the group to elect another primary")
     if context.incomplete or context.unverified:
-        return LocalPlan(note="does not found the group: its data are not known to be complete")
+        return LocalPlan(note="does not bootstrap the group, because this member's data may be incomplete")
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
-    return LocalPlan(_keep_locks(state, me, context) or (FoundGroup(),), note="founds the group")
+    return LocalPlan(_keep_locks(state, me, context) or (FoundGroup(),), note="bootstraps the group")
 
 
 def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
-    """Leave the group permanently, then read the primary's GTIDs.
+    """Leave the group permanently, then ask the primary for its GTIDs.
 
-    An answer proves that the group still works. So the primary has every write that this member acknowledged."""
+    The primary answers only if the group can still commit. If it can, no acknowledged write was lost."""
     if context.proofs.stopped_epoch != state.epoch:
         return LocalPlan((LeaveGroup(),), note="has left the group")
     if context.proofs.primary_executed is None:
         return LocalPlan((AskPrimary(state.primary),), note=f"compares its transactions with {state.primary}")
-    return LocalPlan(note="has left the group for good")
+    return LocalPlan(note="has left the group permanently")
 
 
 def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -247,7 +247,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     if not seen.gtid_executed and not _is_new(state, context.proofs.primary_executed):
         return LocalPlan((Rebuild(primary, "it has no data"),), note="is rebuilt: it has no data")
     if codes := _lasting_errors(seen):
-        why = f"its data do not fit: the applier has stopped with error {codes}"
+        why = f"its data differ from the group's data: the applier has stopped with error {codes}"
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}")
     if seen.channel is not None:  # it was an async member
         return LocalPlan((ForgetSource(),), note="applies what it has received, then joins the group")
@@ -294,7 +294,7 @@ def describe(state: ClusterState, me: str, seen: MySQLObservation) -> MySQLState
 def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int:
     """Return `state.epoch` if this member has left the group and promises to stay out, else 0.
 
-    The epoch numbers the changes of primary. The promise holds only for this epoch."""
+    The epoch is a number that grows with each change of primary. The promise ends when the epoch changes."""
     # A member with an unfinished CLONE may promise too: the group had all its transactions when the CLONE began.
     proven = context.proofs.stopped_epoch == state.epoch and view_of(seen).state is GroupState.OFFLINE
     goes = _is_to_stay_out(state, me) and context.proofs.primary_executed is not None

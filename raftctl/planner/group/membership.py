@@ -1,7 +1,8 @@
-"""What a MySQL group adds to the rules of `raftctl.planner.membership`.
+"""Extra membership rules for Group Replication. See also `raftctl.planner.membership`.
 
-To be removed, a member leaves the group and compares its transactions with the primary's. Only then is its account
-locked. Until then, a failover waits for this member, because it may have a write that no other member has on disk."""
+During a removal, the member first leaves the group and compares its transactions with the primary's.
+Then raftctl locks the member's account. Until the account is locked, a failover waits for this member.
+The reason: the member may have a write that no other member has on disk."""
 
 from __future__ import annotations
 
@@ -20,7 +21,9 @@ _ONLINE: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
 def let_go(state: ClusterState, view: ClusterView) -> Lockout | None:
-    """Lock the account of a member that has left the group for removal or to become async."""
+    """Lock a member's account, but only after the member has left the group.
+
+    This applies to a member that raftctl is removing or changing to the role `async`."""
     for name in (state.leaving, *state.retiring):
         if name in state.sync_set and name != state.primary and has_left(state, view, name):
             why = f"{name} {'is removed' if name == state.leaving else 'becomes async'}"
@@ -31,14 +34,14 @@ def let_go(state: ClusterState, view: ClusterView) -> Lockout | None:
 def admit(state: ClusterState, view: ClusterView, name: str) -> Admit | None:
     """Return a command that unlocks `name`'s account, so that it can join the group.
 
-    Return None if `name` may still be in an old group, or if it is being removed or made async."""
+    Return None if `name` may still be in an old group, is being removed, or is changing its role to `async`."""
     if name in (state.leaving, *state.retiring) or not has_left(state, view, name):
         return None
     return Admit(based_on=state.version, member=name)
 
 
 def rebuild_for_purged(state: ClusterState, view: ClusterView) -> BeginRebuild | None:
-    """Rebuild a member that waits to join, if all donors have purged binary logs it needs.
+    """Rebuild a member that waits to join, if no donor still has the binary logs that it needs.
 
     Otherwise MySQL would run CLONE by itself during the join. raftctl could not show the progress or check the copy."""
     sources = [

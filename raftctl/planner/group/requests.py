@@ -1,4 +1,4 @@
-"""What a person may request in a MySQL group, and why the rest is refused."""
+"""Accept or refuse switchover and failover requests with Group Replication."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def request_switchover(
     works = primary is not None and primary.has_majority and primary.is_primary
     stalled = disk_stall(view.report(state, state.primary)) and any(group.has_majority for group in groups.values())
     if not (works or stalled):
-        text = f"{state.primary} is not the primary of a group that can commit: a switchover needs one"
+        text = f"cannot switch over: {state.primary} is not the primary of the group, or the group cannot commit"
         return [Refusal(Reason.PRIMARY_UNHEALTHY, text, state.primary)]
     going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
     candidates = [target] if target else [m for m in state.data_members if m not in going]
@@ -46,7 +46,7 @@ def request_switchover(
 
 
 def _lagging(view: ClusterView, member: str) -> Refusal | None:
-    """Refuse a member that is behind: writes would wait until it has applied everything."""
+    """Refuse a switchover to a lagging member, because writes would wait until it catches up."""
     seen = view.members[member].report.observation
     lag = seen.apply_lag_seconds if seen else None
     if lag is None or lag <= LAG_SECONDS_MAX:
@@ -77,7 +77,7 @@ def request_failover(
     if refusal := not_now(state):
         return [refusal]
     if target:
-        text = "the founder of a lost group must hold everything, so raftctl chooses it: omit --to"
+        text = "omit --to: raftctl itself chooses a member that has all transactions to restart the group"
         return [Refusal(Reason.NO_TARGET, text, target)]
     groups = group_views(state, view)
     if any(group.has_majority for group in groups.values()):
@@ -96,7 +96,7 @@ def steps_of_change(state: ClusterState, change: BeginSwitchover | BeginFailover
             f"{change.target} becomes writable, {state.primary} becomes read-only",
         )
     return (
-        "all members leave the group and report what they hold",
-        "the member that holds everything founds the group again",
+        "all members leave the group and report which transactions they have",
+        "a member that has all transactions bootstraps the group again",
         "the others join it",
     )

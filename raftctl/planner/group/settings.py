@@ -34,7 +34,7 @@ def online_settings(state: ClusterState, me: str) -> dict[str, str]:
 
 
 def _verification(state: ClusterState) -> dict[str, str]:
-    """Return the TLS settings: verify certificates only if all members' can be verified."""
+    """Return the TLS settings. Verify certificates only if all of them can be verified."""
     known = [state.certificates[name] for name in state.data_members if name in state.certificates]
     if len(known) < len(state.data_members):
         return {}

@@ -15,7 +15,7 @@ _KILLED: Final = frozenset({MySQLState.UNRESPONSIVE, MySQLState.REBUILDING})  # 
 
 
 def group_views(state: ClusterState, view: ClusterView) -> dict[str, GroupView]:
-    """Return how each answering data member sees the group. Skip those in `state.locked`."""
+    """Return the group view of each reachable member that is not in `state.locked`."""
     views = {}
     for name in state.data_members:
         report = view.up(state, name)
@@ -25,10 +25,11 @@ def group_views(state: ClusterState, view: ClusterView) -> dict[str, GroupView]:
 
 
 def silent_members(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> list[str]:
-    """Return the members whose reports the failover of a lost group still waits for.
+    """Return the members that must still report before a failover can restart the group.
 
-    `groups` has the members that have answered. If there are any, skip each mysqld that hangs or runs a CLONE: that
-    CLONE may be waiting for the lost group. The failover kills such a mysqld, which reports after its restart."""
+    `groups` has the members that have reported. Once `groups` is not empty, the result omits members whose
+    mysqld hangs or runs a CLONE. A CLONE might never finish while the group is down.
+    The failover kills such a mysqld, and the member reports after mysqld has restarted."""
 
     def is_busy(name: str) -> bool:
         report = view.report(state, name)

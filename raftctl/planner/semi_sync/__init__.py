@@ -1,4 +1,4 @@
-"""The rules of semi-synchronous replication. Others use them through `engines.py`."""
+"""The rules of semi-synchronous replication. Other modules use them through `engines.py`."""
 
 from raftctl.planner.semi_sync.explain import explain_loss
 from raftctl.planner.semi_sync.forced import continues_by_itself, hears_mysqld, proves_all_acknowledged

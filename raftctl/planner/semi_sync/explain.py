@@ -1,7 +1,6 @@
 """`raftctl explain`: what the loss of a member would cause, and who can take over.
 
-There is no separate logic: it removes the member from the view and runs the leader's own decisions on the result.
-"""
+This module pretends that the member is lost. It then calls the leader's real decision functions."""
 
 from __future__ import annotations
 
@@ -36,14 +35,12 @@ def explain_loss(state: ClusterState, view: ClusterView, member: str, *, leader:
         return _primary_lost(state, lost, before)
     if role is MemberRole.DATA and member in state.sync_set:
         return _replica_lost(state, lost, member, before)
-    line = f"{state.primary} stays primary: {member} counts only for the majority, {left} left, {needed} needed"
+    line = f"{state.primary} stays primary: writes do not wait for {member}. {left} voters remain, {needed} are needed"
     return Explanation(member, role.value, serving=True, outcome=(*before, line))
 
 
 def _without(state: ClusterState, view: ClusterView, member: str) -> ClusterView:
-    """Return the view that the leader would have some seconds after the loss.
-
-    The lost member does not report, and no replica receives from it."""
+    """Return what the leader would see some seconds after `member` fails."""
     members = {
         name: replace(seen, report=_cut(state, seen.report, member))
         for name, seen in view.members.items()
@@ -69,7 +66,7 @@ def _observation(report: MemberReport | None) -> MySQLObservation | None:
 def _no_quorum(state: ClusterState, member: str, why: str) -> Explanation:
     fenced = f"{state.primary} is fenced within {state.settings.lease_ttl:g} s"
     stop = f"nothing can be decided: {why}; {fenced}"
-    again = "it continues by itself once a majority is back; if that is lost for good, run `raftctl force-members`"
+    again = "writes resume when a majority is back. If the majority is permanently lost, run `raftctl force-members`"
     role = "primary" if member == state.primary else state.members[member].role.value
     return Explanation(member, role, serving=False, outcome=(stop, again))
 
@@ -108,7 +105,7 @@ def _primary_lost(state: ClusterState, view: ClusterView, before: tuple[str, ...
 def _promotion(
     state: ClusterState, view: ClusterView, began: BeginFailover
 ) -> tuple[Promote | list[Refusal], list[Candidate]]:
-    """Predict whom the failover `began` would promote, and list the candidates."""
+    """Predict which member the failover would promote, and list the candidates."""
     after, _ = apply(state, began, 0)
     then = as_fenced(after, view)
     return choose(after, then), _candidates(after, then)
@@ -143,7 +140,7 @@ def _candidates(state: ClusterState, view: ClusterView) -> list[Candidate]:
 def _outside(state: ClusterState, view: ClusterView, member: str) -> Refusal:
     if member not in state.sync_set:
         return Refusal(
-            Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set: it may lack acknowledged writes", member
+            Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set, so it may lack acknowledged writes", member
         )
     return view.why_not_up(state, member)
 

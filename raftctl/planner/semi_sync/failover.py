@@ -75,8 +75,8 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas that cannot log in to the primary because of `max_connections`.
 
     This is a deadlock: commits wait for these replicas, and each waiting commit keeps its connection.
-    Exception: return [] if no automatic failover can follow and the policy is `available`. That policy ends the
-    deadlock in another way: commits stop waiting for these replicas."""
+    Return [] if automatic failover is off or impossible, and `durability_policy` is `available`.
+    With that setting, commits stop waiting for these replicas, so the deadlock ends without a failover."""
     channels = {m: _channel_from(state, view, m, source=member) for m in state.sync_set if m != member}
     refused = [m for m, channel in channels.items() if channel and channel.finds_no_connection]
     lasts = min([view.waited_seconds, *(view.members[m].receiving_age for m in refused)]) >= GRACE_SECONDS
@@ -87,14 +87,14 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
 
 
 def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether the primary `member` is certainly gone, even before its reports time out.
+    """Whether the primary `member` is certainly gone, even before a timeout shows it.
 
     Two things must be true:
-    - The primary's controller has closed its connections. This alone may only mean that the controller restarts.
+    - The primary's controller has closed its connections. This alone may only be a controller restart.
     - Enough replicas lost the primary's mysqld at the same time, and have failed to reconnect since.
 
-    Exception: return False if the leader itself was paused a short time ago. A pause of a whole machine also ends
-    all connections, so closed connections then prove nothing."""
+    Return False if the leader's own process was frozen a short time ago. If the leader's whole machine
+    freezes, its connections close too. Closed connections then prove nothing about the primary."""
     away = view.members[member].hung_up_seconds
     if away is None or away < HUNG_UP_SECONDS or view.listening_seconds < state.settings.silence_deadline:
         return False
@@ -147,9 +147,9 @@ def _speaks(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 
 def _lost_since(channel: Channel, age: float, away: float) -> bool:
-    """Whether a replica lost its source about `away` seconds ago and cannot reach it.
+    """Whether a replica recently lost its source and cannot reconnect.
 
-    `age`: seconds since the replica's report."""
+    `away`: seconds since the source's controller disconnected. `age`: seconds since the replica's report."""
     heard = channel.heard_seconds
     return channel.cannot_connect and heard is not None and heard + age < away + TOGETHER_SECONDS
 
@@ -180,12 +180,12 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
 
 
 def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
-    """Return why a possible failover still waits, None if it may start.
+    """Return the reason to delay a failover, or None if the failover may start now.
 
     - If the primary's mysqld is dead, wait only if a restart is probably quicker than a failover.
-    - If the primary has lost writes, or no replica gets its heartbeats, do not wait.
-    - Otherwise the primary may be healthy. The failover may wait for the primary's lease to end, or for
-      `failover.cooldown`."""
+    - Do not wait if the primary has lost transactions, or if no replica gets the primary's heartbeats.
+    - Otherwise the primary might be healthy. If its host is silent, wait until its permission to write
+      expires. If the last failover had the same cause, wait for `failover.cooldown`."""
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
     witnesses = hearing(state, view)
@@ -195,7 +195,8 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     seen = view.members.get(state.primary)
     silence = min(seen.age if seen else float("inf"), view.listening_seconds)
     if diagnosis.cause is Cause.HOST_SILENT and silence < LEASE_MARGIN * state.settings.lease_ttl:
-        return Refusal(Reason.STILL_HEARD, f"{heard}; failover waits until its lease has expired", state.primary)
+        why = f"{heard}; failover waits until the primary's permission to accept writes has expired"
+        return Refusal(Reason.STILL_HEARD, why, state.primary)
     left = state.settings.failover_cooldown - view.failover_seconds
     if state.failover_cause == diagnosis.cause.value and left > 0:
         cooldown = state.settings.failover_cooldown
@@ -207,14 +208,14 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
 
 
 def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
-    """Give a dead mysqld time to restart if all candidates lag far behind.
+    """Give the primary's dead mysqld time to restart if all candidates lag far behind.
 
-    A new primary accepts writes only after it has caught up. A 20-minute ALTER TABLE takes as long on a replica."""
+    A new primary must catch up before it accepts writes. One large ALTER TABLE can delay that by 20 minutes."""
     up = {m: report for m in state.sync_set if m != state.primary and (report := view.up(state, m))}
     since = min((view.members[m].receiving_age for m in up), default=RESTART_SECONDS)
     if since >= RESTART_SECONDS or not all(map(_is_far_behind, up.values())):
         return None
-    why = f"{diagnosis.why}, but {', '.join(up)} must first apply old transactions: waits for mysqld to restart"
+    why = f"{diagnosis.why}, but replication lags on {', '.join(up)}. So raftctl waits for the primary to restart"
     return Refusal(Reason.LAGGING, why, state.primary)
 
 
@@ -226,7 +227,7 @@ def _is_far_behind(report: MemberReport) -> bool:
 
 
 def hearing(state: ClusterState, view: ClusterView) -> list[str]:
-    """Return the replicas of the sync set that hear the primary's mysqld now."""
+    """Return the semi-sync replicas that recently received data or a heartbeat from the primary."""
     replicas = [m for m in state.sync_set if m != state.primary and _speaks(state, view, m)]
     channels = {m: _channel_from(state, view, m, source=state.primary) for m in replicas}
     return [m for m, channel in channels.items() if channel and channel.hears(state.settings.deaf_seconds)]
@@ -260,14 +261,12 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
 
     Without this check, a hopeless failover would fence the replicas and interrupt writes for longer."""
     if state.required_acks == 0 and not state.is_async:
-        text = f"only {state.primary} is known to have everything: it accepted writes without a replica in the sync set"
+        text = f"{state.primary} accepted writes without waiting for a replica, so the replicas may lack some writes"
         return Refusal(Reason.PRIMARY_ALONE, text)
     up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
     needed = state.fence_quorum()
     if not up or len(up) < needed:
-        text = (
-            f"{len(up)} replicas of the sync set answer and {max(needed, 1)} are needed to prove what was acknowledged"
-        )
+        text = f"a safe failover needs {max(needed, 1)} semi-sync replicas, but only {len(up)} can be reached"
         return Refusal(Reason.TOO_FEW_REPLICAS, text)
     if not any(state.required_gtids <= report.on_disk for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
@@ -280,7 +279,7 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
 
 
 def _cannot_apply(report: MemberReport) -> bool:
-    """Whether the member could never accept writes: its applier has stopped, and no retry can help."""
+    """Whether the member's applier has stopped with an error that a retry cannot fix."""
     seen = report.observation
     return bool(seen and seen.channel and seen.channel.applier_error_code in DIVERGED) and _is_far_behind(report)
 
@@ -291,8 +290,8 @@ def _cannot_apply(report: MemberReport) -> bool:
 def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
     """Return the command that promotes a member, or why the failover still waits.
 
-    Only fenced members count: those that report that they have stopped receiving and writing for this failover.
-    Even an old report is valid. The member stays fenced until a promotion, and its transactions stay on disk."""
+    A member counts only if it has reported that it is fenced for this failover: it accepts no writes and receives no
+    transactions. Even an old report is valid: the member stays fenced until a promotion, and its data stays on disk."""
     assert state.phase is Phase.FAILOVER
     fenced = {
         m: view.members[m].report
@@ -311,9 +310,9 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
 def _wait_for_more(
     state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport], made: Promote
 ) -> list[Refusal] | None:
-    """Return why the promotion `made` should wait a moment, else None.
+    """Return reasons to delay the promotion briefly, or None to promote now.
 
-    It waits for more replicas to stop receiving. Without them, the new primary would get a lower `required_acks`."""
+    Wait for more replicas to be fenced. Without them, the new primary would require fewer acknowledgements."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     if made.required_acks >= state.required_acks or not late or view.waited_seconds > MORE_REPORTERS_SECONDS:
         return None
@@ -340,8 +339,8 @@ def eligibility(state: ClusterState, view: ClusterView, pool: dict[str, MemberRe
 def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport], proof: Proof) -> Promote:
     """Return the command that promotes `target`, which must have every acknowledged write.
 
-    A member of `pool` may acknowledge the new primary's writes if it has no transaction that the target lacks. All
-    other data members get their replication accounts locked. Every later primary must have the target's GTIDs."""
+    `pool` has the candidates' reports. A candidate that is not ahead of `target` may acknowledge new writes.
+    Other data members' replication accounts are locked. Every later primary must have the target's GTIDs."""
     certificate = pool[target].holds
     sync_set = tuple(m for m, report in pool.items() if report.holds <= certificate)
     others = ", ".join(m for m in pool if m != target)
@@ -367,11 +366,11 @@ def _caveat(state: ClusterState, proof: Proof) -> str:
 def _proofs(
     state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]
 ) -> list[tuple[Proof, dict[str, MemberReport]]]:
-    """Return each valid reason why a promotion is safe now, with its candidates (rule R3).
+    """Return the safe ways to promote a member now, each with its candidates (rule R3).
 
-    The best reason comes first: enough replicas have stopped receiving. The previous primary is then not needed,
-    because a transaction that only it has was never acknowledged. The later reasons also use the previous primary's
-    report. The caller tries them only if no replica can be promoted."""
+    The caller uses the first way that has a suitable candidate. The best way comes first: enough replicas
+    have stopped receiving. The previous primary is then not needed, because the replicas have every
+    acknowledged write. In the other ways, the previous primary can also be a candidate."""
     proofs = []
     replicas = {m: r for m, r in fenced.items() if m != state.previous_primary}
     if state.required_acks > 0 and len(replicas) >= max(state.fence_quorum(), 1):
@@ -386,11 +385,11 @@ def _proofs(
 def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     """Whether the previous primary's permission to accept writes (its lease) has surely ended.
 
-    Only `durability: async` needs this. The wait after BeginFailover is the sum of three times:
-    - One election timeout. For so long, an old leader without a majority can still grant a lease.
+    Only `durability: async` needs this. The wait after BeginFailover has three parts:
+    - One election timeout. During this time, an old leader without a majority can still grant a lease.
     - The duration of that lease.
-    - The same duration again. A restarted controller forgets its lease, and waits so long before it stops writes.
-    The factor 1.25 allows for clocks of different speed."""
+    - One more lease duration. A restarted controller waits for this time before it stops writes.
+    The sum is multiplied by 1.25, because clocks may run at different speeds."""
     settings = state.settings
     down = view.report(state, state.previous_primary)
     if down and down.epoch == state.epoch and down.mysql and down.mysql.state is MySQLState.DOWN:
@@ -439,7 +438,7 @@ def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, int
 
 def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]) -> list[Refusal]:
     if state.required_acks == 0 and len(fenced) >= state.fence_quorum():
-        why = f"without acknowledgements the lease of {state.previous_primary} must expire first"
+        why = f"{state.previous_primary} can commit without replicas, so failover waits until its write permission ends"
         return [Refusal(Reason.LEASE_NOT_EXPIRED, why, state.previous_primary)]
     refusals = [
         Refusal(Reason.TOO_FEW_FENCED, f"too few members are fenced for a safe promotion: {len(fenced)} so far")

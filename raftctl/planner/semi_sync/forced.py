@@ -1,4 +1,4 @@
-"""What a forced membership (rule R10) means for semi-synchronous replication."""
+"""The rules of `raftctl force-members` for semi-synchronous replication (rule R10)."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from raftctl.planner.view import ClusterView, Seen
 
 
 def hears_mysqld(seen: MySQLObservation, address: str) -> str:
-    """Return a phrase for messages if the server `seen` replicates from `address`, else ""."""
+    """Return "still replicates from that host" if `seen` replicates from `address`, else ""."""
     channel = seen.channel
     receives = channel is not None and channel.receiver is ReceiverState.ON and channel.source == address
-    return "receives from its mysqld" if receives else ""
+    return "still replicates from that host" if receives else ""
 
 
 def continues_by_itself(state: ClusterState, reports: Mapping[str, MemberReport]) -> bool:
@@ -53,9 +53,9 @@ def _view(state: ClusterState, reports: Mapping[str, MemberReport]) -> ClusterVi
 
 
 def explain_deadlock(state: ClusterState, view: ClusterView) -> Refusal | None:
-    """Say what the operator must do if no answering member can ever be promoted, else None.
+    """Tell the operator what to do if none of the reachable members can ever be promoted.
 
-    Also return None while the leader is so new that some reports may not have arrived yet."""
+    Returns None otherwise. Also returns None if the leader is new and may still be missing reports."""
     if view.listening_seconds < state.settings.silence_deadline:
         return None
     reports = {m: report for m in state.sync_set if (report := view.up(state, m))}
@@ -65,7 +65,7 @@ def explain_deadlock(state: ClusterState, view: ClusterView) -> Refusal | None:
     if missing:
         text = f"no member can be promoted without {' or '.join(missing)}{continue_without(state, view, missing)}"
     else:
-        text = f"no member holds everything that the others hold{choose_data(state)}"
+        text = f"no single member has all transactions{choose_data(state)}"
     return Refusal(Reason.NO_TARGET, text)
 
 

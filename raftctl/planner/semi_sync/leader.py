@@ -1,4 +1,4 @@
-"""The leader's decision: the one log command to propose now, or why there is none."""
+"""Decide which command the leader proposes next, or explain why it proposes none."""
 
 from __future__ import annotations
 

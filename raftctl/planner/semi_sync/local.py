@@ -1,10 +1,10 @@
 """Decide what a controller does with its own mysqld (semi-sync).
 
-Actions that restrict mysqld (stop receiving, become read-only, fence) run at once. Actions that allow something (become
-writable, start receiving, acknowledge) wait for `context.confirmed`. That flag means: since this process started, it
-has caught up with the Raft log of a leader that has a majority.
-Without this wait, a restarted controller could act on an old state and reconnect mysqld to an old primary. That is
-unsafe: a failover may rely on this replica's earlier report that it has stopped receiving (rule R3)."""
+Three actions run immediately: stop receiving, become read-only, and fence.
+Three others wait for `context.confirmed`: become writable, start receiving, and acknowledge writes.
+This flag is set when a majority has confirmed that this controller's state is up to date.
+Without the wait, a restarted controller could use an old state and reconnect mysqld to an old primary.
+That is unsafe, because a failover may rely on this replica to stay disconnected (rule R3)."""
 
 from __future__ import annotations
 
@@ -80,9 +80,9 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     if closing and not seen.writable:
         return msgspec.structs.replace(closing, actions=closing.actions + _opening(state, seen, context))
     if seen.donates and context.commits_stalled and seen.semi_sync.clients < state.source_acks:
-        return LocalPlan((Fence("a CLONE from here waits for commits that nobody can acknowledge"),))
+        return LocalPlan((Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
     if context.commits_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
-        return LocalPlan((Fence("no member of the sync set can acknowledge the waiting commits"),))
+        return LocalPlan((Fence("too few replicas are allowed to acknowledge the waiting commits"),))
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
     kept = check_accounts(state, context) + keep_next_start(seen) if seen.writable else ()
     opening = _opening(state, seen, context) + _flush_acks(state, seen, context)
@@ -92,8 +92,8 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
 def _too_many_locked_out(state: ClusterState) -> bool:
     """Whether too few replicas can acknowledge, because accounts are locked (policy `strict`).
 
-    The locked replicas cannot be rebuilt while commits wait: they may have acknowledged those commits at the last
-    moment. So the caller fences the primary, and the waiting clients get an error."""
+    The caller then ends any waiting commits with an error. Otherwise raftctl could not rebuild a locked replica.
+    A rebuild is unsafe while commits wait: the replica may have sent an acknowledgement just before the lock."""
     able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
     strict = state.settings.durability_policy == "strict"
     return strict and bool(set(state.locked) & set(state.sync_set)) and len(able) < state.source_acks
@@ -111,11 +111,11 @@ def _may_open(state: ClusterState, seen: MySQLObservation) -> bool:
 
 
 def _end_replication(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
-    """Plan that the new primary stops receiving and applies its relay log; None if done.
+    """Plan the new primary's steps: stop the receiver, apply the relay log. None if done.
 
-    Both must happen before the first write (rule R4). The caller may append actions: they run only after the relay log
-    is applied. Exception after a switchover: the receiver keeps running, because stopping it is slow. That is safe,
-    because the previous primary is read-only and has no commit in progress."""
+    Both steps must finish before the first write (rule R4). Actions that the caller appends run after them.
+    After a switchover, the plan does not stop the receiver, because that is slow. This is safe: the
+    previous primary is read-only and has no commit in progress."""
     channel = seen.channel
     left = (seen.gtid_received - seen.gtid_executed).count()
     ended = channel is None or channel.receiver is ReceiverState.OFF or _source_is_quiet(state, channel)
@@ -128,9 +128,9 @@ def _end_replication(state: ClusterState, seen: MySQLObservation, context: Local
 
 
 def _source_is_quiet(state: ClusterState, channel: Channel) -> bool:
-    """Whether `channel` points to a previous primary that can commit nothing more.
+    """Whether `channel` points to the previous primary, and that server can no longer commit.
 
-    A promotion locks the previous primary's account unless that is certain. So an unlocked account is the evidence."""
+    During a promotion, `state.locked` contains the previous primary if that server might still commit."""
     previous = state.members.get(state.previous_primary)
     proven = state.phase is Phase.PROMOTING and state.previous_primary not in state.locked
     return proven and previous is not None and channel.source == previous.mysql
@@ -146,7 +146,7 @@ def _free_applier(context: LocalContext) -> tuple[Action, ...]:
 def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
     """Return the actions that enable writes.
 
-    Their order matters. Semi-sync must be on, and the accounts of `state.locked` be locked, before the first write."""
+    The order matters: turn semi-sync on and lock the accounts in `state.locked` before the first write."""
     waits = seen.semi_sync.waits_for
     fewer = f"commits waited for {waits} acknowledgements" if waits < (context.proofs.source_acks or 0) else ""
     actions: list[Action] = [*keep_settings(seen, fewer if seen.writable else "")]
@@ -167,7 +167,7 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
 def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[Action, ...]:
     """Return the action that restores MySQL settings which somebody has changed.
 
-    `more`: describes one more changed setting. It is only recorded in the history; another action restores it."""
+    `more` is extra text for the history. It describes a changed setting that the caller restores itself."""
     found = (*seen.changed_settings, *([more] if more else []))
     changed = tuple(setting.partition(" ")[0] for setting in seen.changed_settings)
     return (KeepSettings(found, changed=changed),) if found else ()
@@ -176,7 +176,7 @@ def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[Action, ...]:
 def keep_next_start(seen: MySQLObservation) -> tuple[Action, ...]:
     """Remove SET PERSIST values that would be wrong after the next start of mysqld.
 
-    Put this action last in a plan, because it may fail: a MySQL account from an earlier raftctl lacks the privilege."""
+    Put this action last in a plan. It can fail if an older raftctl version created the MySQL account."""
     if not seen.persisted_settings:
         return ()
     found = tuple(f"{name} was persisted" for name in seen.persisted_settings)
@@ -213,10 +213,10 @@ def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: L
 
 
 def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
-    """Commit an empty transaction if commits wait although enough replicas are connected.
+    """Write an empty transaction if commits are stuck or a replica has just connected.
 
-    MySQL ignores a newly connected replica's acknowledgements for up to a second, or until another replica sends one.
-    The empty transaction triggers such an acknowledgement. So the first write after a failover need not wait."""
+    MySQL can ignore a new replica's acknowledgements for up to a second, which delays writes after a failover.
+    An acknowledgement from another replica ends this delay. The empty transaction causes that acknowledgement."""
     able = seen.writable and seen.semi_sync.clients >= state.source_acks
     return (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
 
@@ -239,9 +239,9 @@ def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalCon
 
 
 def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int | None:
-    """Return how many acknowledgements commits on this primary need, None if unknown.
+    """Return how many replicas must acknowledge a commit on this primary, None if unknown.
 
-    Every transaction that starts after the observation `seen` waits for that many (rule R6)."""
+    The number applies to every transaction that starts after the observation `seen` (rule R6)."""
     waits = seen.semi_sync.waits_for
     return waits if state.primary == me and waits == context.proofs.source_acks else None
 
@@ -249,7 +249,7 @@ def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: L
 def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int:
     """Return `state.epoch` if this member may report that it has stopped writing and receiving.
 
-    Return 0 otherwise. The caller must observe `seen` after StopReceiver or StopWriting has finished, not before."""
+    Return 0 otherwise. The observation `seen` must be taken after StopReceiver or StopWriting has finished."""
     if state.primary or context.proofs.stopped_epoch != state.epoch:
         return 0
     if context.incomplete or has_lost_its_data(state, me, seen):
@@ -282,8 +282,8 @@ def plan_standby(state: ClusterState, seen: MySQLObservation, context: LocalCont
 def _can_apply(channel: Channel | None, context: LocalContext) -> bool:
     """Whether to start the applier.
 
-    An error may have been temporary: a lock, memory, a full disk, a killed worker. A retry is harmless, because GTIDs
-    tell what was applied."""
+    If the applier stopped with an error, the cause may be temporary, such as a lock or a full disk.
+    A retry is safe, because MySQL skips the GTIDs that it has already applied."""
     if channel is None or channel.applier_running:
         return False
     return channel.applier_error_code == 0 or (context.retry_applier and channel.applier_error_code not in DIVERGED)
@@ -315,11 +315,11 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan(note="waits for the controllers' quorum")
     acknowledging = me in state.sync_set and state.source_acks > 0
     if not seen.semi_sync.replica_enabled == seen.relay_log_synced == acknowledging:
-        return LocalPlan((SetAcknowledging(on=acknowledging),), note="joins the sync set" if acknowledging else "")
+        return LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
     is_new = me in state.joining and me not in state.sync_set
     if context.incomplete or (has_lost_its_data(state, me, seen) and not is_new):
         earlier = state.required_gtids & seen.gtid_executed
-        lost = "its data are from an earlier time" if earlier else "its data are gone"
+        lost = "its data were reset to an older state" if earlier else "its data are gone"
         why = _INCOMPLETE if context.incomplete else lost
         return _stop_and_rebuild(state, me, seen, why)  # the leader removes it from S when it no longer receives
     if context.unverified:
@@ -339,22 +339,22 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
 
 
 def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
-    """Whether this server was reinstalled or restored from older data.
+    """Whether this server was reinstalled, reset, or restored from older data.
 
-    That is so if it has none of `state.required_gtids`, or lacks what it had when it became an acknowledging replica.
-    During a change of primary, the old primary must have all of `state.required_gtids`. raftctl's own cleanup before
-    mysqld starts never removes them (rule R9), and a replica stops acknowledging before raftctl rebuilds it."""
+    The cluster records GTIDs that the server must have. This function checks whether they are missing.
+    The cleanup after a crash causes no false alarm, because it keeps those GTIDs (rule R9).
+    A rebuild does no harm either: raftctl first stops relying on this server to acknowledge writes."""
     if not state.primary and state.previous_primary == me:
         return not state.required_gtids <= seen.holds
     return state.lost_data(me, seen.holds) or _was_reset(state, seen)
 
 
 def _was_reset(state: ClusterState, seen: MySQLObservation) -> bool:
-    """Whether somebody emptied gtid_executed with `RESET BINARY LOGS AND GTIDS`.
+    """Whether somebody ran `RESET BINARY LOGS AND GTIDS` on this replica.
 
-    A reset leaves a gap in gtid_executed, because the applier goes on with newer transactions only.
-    Exception: parallel workers may have left gaps before raftctl managed this server. So ignore a gap between two
-    executed transactions while the applier is stopped or is filling a gap."""
+    A reset removes the old transactions from gtid_executed, which can leave a gap. But a gap in the middle
+    may also come from parallel replication before raftctl was installed. The applier fills such gaps.
+    So a gap in the middle means a reset only if the applier runs but works on none of the gaps."""
     executed, needed = seen.gtid_executed, state.required_gtids
     if needed and not needed & executed:
         return True
@@ -367,13 +367,12 @@ def _was_reset(state: ClusterState, seen: MySQLObservation) -> bool:
 
 
 def _must_leave(why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa: B008 (frozen)
-    return LocalPlan(note=f"must leave the sync set to be rebuilt: {why}", errant=errant, needs_rebuild=why)
+    return LocalPlan(note=f"must stop acknowledging writes before its rebuild: {why}", errant=errant, needs_rebuild=why)
 
 
 def _stop_and_rebuild(state: ClusterState, me: str, seen: MySQLObservation, why: str) -> LocalPlan:
-    """Stop receiving, then rebuild the member, whatever transactions it has."""
     if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
-        return LocalPlan((StopReceiver(),), note="stops receiving, to be rebuilt")
+        return LocalPlan((StopReceiver(),), note="stops the replication I/O thread before the rebuild")
     return _rebuild(state, me, why)
 
 
@@ -384,8 +383,9 @@ def _points_to(state: ClusterState, me: str, channel: Channel | None) -> bool:
 def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Apply the relay log, compare GTIDs with the primary, then change the source (rule R5).
 
-    An acknowledging replica skips the comparison in two cases. Either it has only `state.required_gtids`, which every
-    primary has. Or it moves early to a switchover's target: then both got all their data from the old primary."""
+    A replica that may acknowledge writes skips the comparison in two cases:
+    - The replica has no transactions beyond `state.required_gtids`. Every primary has these.
+    - The new source is the target of a switchover. Both servers got all their data from the old primary."""
     channel, primary, source = seen.channel, state.primary, state.source_of(me)
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=f"leaves {channel.source}")
@@ -425,11 +425,13 @@ def _is_to_be_seeded(state: ClusterState, seen: MySQLObservation, primary_execut
 
 
 def _rebuild(state: ClusterState, me: str, why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa: B008 (frozen)
-    """Plan a CLONE. Wait while the member may still acknowledge, or its account is locked."""
+    """Plan a CLONE, but wait while this member is allowed to acknowledge writes.
+
+    Also wait while its replication account is locked."""
     if me in state.sync_set:
         return _must_leave(why, errant=errant)
     if me in state.locked:
-        return LocalPlan(note=f"waits to be admitted by {state.primary}, to be rebuilt: {why}", errant=errant)
+        return LocalPlan(note=f"needs a rebuild, and waits for access to {state.primary}: {why}", errant=errant)
     return LocalPlan((Rebuild(state.primary, why),), note=f"is rebuilt: {why}", errant=errant)
 
 
@@ -463,7 +465,7 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
 def _why_never_served(state: ClusterState, me: str, channel: Channel) -> str:
     """Return why this replica can never replicate from the primary, "" if it can.
 
-    Check the error text too: MySQL uses the same codes for temporary problems, such as too few file descriptors."""
+    Check the text of the replication error too. MySQL uses the same error code for temporary problems."""
     if channel.receiver_error_code in READING_ERRORS:
         if "purged" in channel.receiver_error:
             return f"{state.primary} has purged binary logs that {me} needs"

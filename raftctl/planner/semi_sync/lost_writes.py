@@ -1,8 +1,8 @@
-"""Has the primary lost transactions that it had?
+"""Detect whether the primary has lost committed transactions.
 
-That happens if its host loses power and its disk had confirmed writes too early, or if somebody restores older data.
-Then replicas may have acknowledged writes that the primary lacks. Such a primary must not be the source of a rebuild,
-and its data do not prove which writes were acknowledged."""
+A power failure can cause this if the disk confirms writes too early. So can a restore of older data.
+Some acknowledged writes may then exist only on replicas. So never rebuild a replica from such a primary,
+and do not assume that this primary has every acknowledged write."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What semi-synchronous replication adds to the rules of `raftctl.planner.membership`.
+"""Semi-synchronous replication: the rules for removing or rebuilding a member.
 
-A departing member must first leave the sync set (`sync_set.maintain`), but writes may need its acknowledgements."""
+The durability policy `strict` refuses both if too few replicas would remain to acknowledge writes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def _may_retire(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 
 def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
-    """Refuse if, with the policy `strict`, writes would wait without this member."""
+    """Refuse to remove a member that writes need for acknowledgements (policy `strict` only)."""
     if name not in state.data_members or name in state.joining or not _is_strict(state):
         return None
     after = msgspec.structs.replace(state, leaving=name)
@@ -35,14 +35,14 @@ def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) ->
 
 
 def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
-    """Refuse if, with the policy `strict`, writes would wait until the member is rebuilt."""
+    """Refuse to rebuild a member that writes need for acknowledgements (policy `strict` only)."""
     if name in state.sync_set and len(able_without(state, view, name)) < state.required_acks and _is_strict(state):
         return _would_lose_durability(state, name, state.required_acks)
     return None
 
 
 def held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
-    """Return a refusal for each replica that should stop acknowledging, but that writes need."""
+    """Return a refusal for each leaving replica that is still needed to acknowledge writes."""
     going = (m for m in state.sync_set if is_to_go(state, m) and m not in (state.primary, *state.locked))
     return [
         _would_lose_durability(state, m, state.required_acks)
@@ -53,8 +53,8 @@ def held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
 
 def _would_lose_durability(state: ClusterState, name: str, needed: int) -> Refusal:
     text = (
-        f"without {name} too few replicas could acknowledge: durability {state.settings.durability} with the policy "
-        f"strict needs {needed}, and writes would wait"
+        f"without {name}, writes would wait: too few replicas could acknowledge them. Each write needs "
+        f"{needed} acknowledgements (durability: {state.settings.durability}, durability_policy: strict)"
     )
     hint = "add a member first, bring the missing replicas back, or lower the durability"
     return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, hint)

@@ -1,8 +1,9 @@
-"""Decide whether mysqld may start now (rule R9).
+"""Decide whether mysqld may start now (rule R9 in ARCHITECTURE.md).
 
-Crash recovery commits everything in the binary log, even transactions that the current primary lacks. After that, only
-a CLONE can remove them. So a member compares its binary log with the primary's GTIDs before mysqld starts. A replica in
-the sync set has no such transactions. It starts at once, because a failover may be waiting for its report."""
+Crash recovery commits everything in the binary log, even transactions that the current primary lacks.
+Only a CLONE could then remove them. So a member first compares its binary log with the primary's GTIDs.
+A replica that is allowed to acknowledge writes is never ahead of the primary. It starts at once, because
+a failover may need to know its GTIDs."""
 
 from __future__ import annotations
 
@@ -27,7 +28,7 @@ def decide_start(state: ClusterState, me: str, *, waited: float) -> Start | Wait
     if not state.primary and state.previous_primary == me:
         if waited < CHANGE_SECONDS:
             return Wait(f"the new primary is not chosen yet (epoch {state.epoch})")
-        return Start(f"epoch {state.epoch} may need its report to get a primary")
+        return Start("raftctl may need this member's GTIDs to choose a new primary")
     if me in state.sync_set:
         return Start("has nothing that the primary lacks")
     if not state.primary:

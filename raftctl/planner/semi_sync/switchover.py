@@ -50,10 +50,10 @@ def request_switchover(
 
 
 def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ...]:
-    """Return the replicas that may replicate from `target` while the old primary still writes.
+    """Return the replicas that can switch to `target` before the old primary stops writes.
 
-    These replicas can acknowledge the target's first write at once. Enough others stay with the old primary to
-    acknowledge its writes. A failover stays safe, because a moved replica keeps its transactions (rules R3, R6)."""
+    These replicas can acknowledge the target's first write at once. The old primary keeps enough replicas for its own
+    commits. A failover stays safe, because a replica keeps its transactions when its source changes (rules R3, R6)."""
     others = [m for m in state.sync_set if m not in (state.primary, target, *state.locked)]
     receiving = [m for m in others if receives(state, view.up(state, m))]
     fit = [m for m in receiving if unfit(state, view, m) is None]  # one that lags would have to apply everything first
@@ -66,16 +66,15 @@ def request_failover(
 ) -> BeginFailover | list[Refusal]:
     """Begin the failover that an operator requests, or say why not.
 
-    It needs the same proof as an automatic failover. But it also works while failover is paused, and with
-    `failover.automatic: false`."""
+    The safety checks are the same as for an automatic failover. The request also works while automatic
+    failover is paused or turned off (`failover.automatic: false`)."""
     if refusal := not_now(state):
         return [refusal]
     if target and (refusal := unknown_target(state, target)):
         return [refusal]
     if target and target not in state.sync_set:
-        return [
-            Refusal(Reason.NOT_IN_SYNC_SET, f"{target} is not in the sync set: it may lack acknowledged writes", target)
-        ]
+        text = f"{target} is not in the sync set, so it may lack acknowledged writes"
+        return [Refusal(Reason.NOT_IN_SYNC_SET, text, target)]
     diagnosis = diagnose(state, view, state.primary)
     if diagnosis is None and _serves(state, view):
         return [Refusal(Reason.PRIMARY_HEALTHY, f"{state.primary} is healthy: use `raftctl switchover`", state.primary)]
@@ -89,7 +88,7 @@ def request_failover(
 def _serves(state: ClusterState, view: ClusterView) -> bool:
     """Whether the primary accepts writes, and enough replicas receive them.
 
-    If only its MySQL port is blocked, all mysqlds work, but every commit waits."""
+    A writable primary is not enough: if a firewall blocks its replicas, every commit waits."""
     report = view.up(state, state.primary)
     writable = report is not None and report.observation is not None and report.observation.writable
     return writable and len(able_without(state, view, state.primary)) >= state.source_acks
@@ -98,7 +97,7 @@ def _serves(state: ClusterState, view: ClusterView) -> bool:
 def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
     """Return why `member` cannot take over in a switchover now, None if it can."""
     if member not in state.sync_set:
-        return Refusal(Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set", member)
+        return Refusal(Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set: it acknowledges no writes", member)
     if member in state.locked:
         return Refusal(
             Reason.LOCKED_OUT, f"{member} cannot acknowledge writes: its replication account is locked", member
@@ -131,7 +130,10 @@ def _not_following(report: MemberReport) -> Refusal | None:
 
 
 def prepare_switchover(state: ClusterState, view: ClusterView) -> StopWrites | AbortSwitchover | list[Refusal]:
-    """Stop writes once all of `state.early` replicate from the target, or after a timeout."""
+    """Decide whether a switchover stops writes now, waits, or aborts.
+
+    The replicas in `state.early` move to the future primary before writes stop. Wait up to PREPARE_SECONDS
+    for them. Abort if the future primary is unsuitable."""
     assert state.phase is Phase.PREPARING
     if refusal := unfit(state, view, state.target):
         return AbortSwitchover(based_on=state.version, why=refusal.text)
@@ -208,7 +210,7 @@ def steps_of_change(state: ClusterState, change: BeginSwitchover | BeginFailover
         )
     return (
         f"epoch {state.epoch + 1} begins: {state.primary} is fenced",
-        f"at least {state.fence_quorum()} members of the sync set stop receiving and report their transactions",
+        f"at least {state.fence_quorum()} semi-sync replicas stop their I/O thread and report their transactions",
         f"{change.target or 'the most advanced of them'} applies what it received and becomes writable",
         "the others follow it",
     )

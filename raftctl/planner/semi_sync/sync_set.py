@@ -25,7 +25,9 @@ GONE_SECONDS = 120.0  # a host that lost power has started again by then
 
 
 def maintain(state: ClusterState, view: ClusterView) -> Change | None:
-    """Return the next change of the sync set or of `required_acks`, None if none is due."""
+    """Return the next change to which replicas acknowledge writes, or how many must.
+
+    Return None if no change is needed now."""
     change: Change | None
     for member in state.data_members:
         if member == state.primary:
@@ -44,8 +46,8 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
 def _is_due_early(state: ClusterState, change: Change) -> bool:
     """Whether `change` may run while a promotion is still in progress.
 
-    It may only if it adds a replica, and the new primary has too few replicas to acknowledge its writes. Other changes
-    would interrupt the primary while it enables writes."""
+    True only if `change` adds a replica, and the new primary has too few replicas to acknowledge writes.
+    Any other change would interrupt the new primary while it is becoming writable."""
     return isinstance(change, Admit | GrowSyncSet) and state.is_short_of_replicas()
 
 
@@ -54,15 +56,15 @@ def _observation(report: MemberReport | None) -> MySQLObservation | None:
 
 
 def _on_disk(report: MemberReport | None) -> MySQLObservation | None:
-    """Return the last observation, None if a CLONE is replacing the data.
+    """Return the last known state of the member's data, even if mysqld is down now.
 
-    It shows what the member has on disk, even if mysqld is down now."""
+    Returns None if a CLONE is replacing the data or has left them incomplete."""
     gone = report and report.mysql and (report.mysql.incomplete or report.mysql.state is MySQLState.REBUILDING)
     return None if gone else _observation(report)
 
 
 def is_to_go(state: ClusterState, member: str) -> bool:
-    """Whether the member must leave the sync set, to be removed, rebuilt or made async."""
+    """Whether raftctl wants to remove the member, rebuild it, or give it the role `async`."""
     return member == state.leaving or member in state.rebuilds or member in state.retiring
 
 
@@ -73,7 +75,7 @@ def able_without(state: ClusterState, view: ClusterView, member: str) -> list[st
 
 
 def _let_go(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
-    """Lock the account of a replica that should stop acknowledging, unless writes need it."""
+    """Lock a replica's account, unless writes need this replica's acknowledgements."""
     able = able_without(state, view, member)
     if len(able) < state.required_acks and not _may_lower(state, view):
         return None
@@ -84,9 +86,9 @@ def _let_go(state: ClusterState, view: ClusterView, member: str) -> Lockout | No
 
 
 def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
-    """Lock out a member of the sync set that no longer receives from the primary.
+    """Decide whether to lock the account of a replica that no longer receives from the primary.
 
-    If it stayed in the sync set, a failover could have to wait for it."""
+    While this replica is allowed to acknowledge writes, a failover might have to wait for it."""
     seen = view.members.get(member)
     receiving_age = seen.receiving_age if seen else float("inf")
     if min(receiving_age, view.waited_seconds) < GRACE_SECONDS:
@@ -101,10 +103,10 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
 
 
 def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether a needed replica seems to acknowledge writes, although it sends no reports.
+    """Whether the replica `member` sends no reports, but probably still acknowledges writes.
 
-    Perhaps only the leader cannot hear it. The primary must show enough connected replicas and no hanging commit.
-    Both are checked, because the primary can list a replica as connected for 16 minutes after that host lost power."""
+    True if writes need this replica, the primary lists enough connected replicas, and no commit hangs.
+    The list alone is not reliable: a replica that has lost power can stay on the list for 16 minutes."""
     primary = view.members.get(state.primary)
     source = _observation(primary.report if primary else None)
     before = _observation(primary.earlier if primary else None)
@@ -117,9 +119,9 @@ def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> boo
 
 
 def _given_up(state: ClusterState, view: ClusterView, member: str) -> str:
-    """Return why to exclude a replica although writes need its acknowledgements, else "".
+    """Return a reason to stop waiting for the replica `member`, or "" to keep waiting.
 
-    Either the replica needs a CLONE, or it has long been away and blocks another member's rebuild."""
+    Either the replica needs a CLONE, or it has been away for long and blocks another member's rebuild."""
     report = view.up(state, member)
     if report and report.needs_rebuild:
         return f"{member} must be rebuilt: {report.needs_rebuild}"
@@ -134,10 +136,11 @@ def members_to_rebuild(state: ClusterState, view: ClusterView) -> list[str]:
 
 
 def _is_gone(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether writes wait for a member that has been away for GONE_SECONDS.
+    """Whether commits wait for a member that has been away for at least GONE_SECONDS.
 
-    A shorter absence may be just a reboot. Perhaps only the leader cannot reach the member, so the primary must also
-    show too few connected replicas. The primary may need 16 minutes to notice that a replica's host lost power."""
+    A shorter absence may be just a reboot. A member that the leader cannot reach may still be replicating.
+    So the result is True only if the primary reports too few connected replicas.
+    That report can be late: MySQL may list a dead replica as connected for 16 minutes."""
     seen, source = view.members.get(member), _observation(view.report(state, state.primary))
     away = min(seen.receiving_age if seen else float("inf"), view.listening_seconds)
     waits = source is not None and source.semi_sync.clients < state.source_acks
@@ -193,11 +196,11 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
 def _leave_short(
     state: ClusterState, report: MemberReport, leavers: tuple[str, ...], *, helped: list[str]
 ) -> ShrinkSyncSet | None:
-    """Remove `leavers` from the acknowledging replicas, although too few remain (policy `strict`).
+    """Remove the replicas `leavers`, even though writes must then wait (policy `strict`).
 
-    Their accounts are locked, so no further write can be acknowledged for now. The primary's gtid_executed therefore
-    includes all acknowledged writes, and every later primary must have these GTIDs.
-    Return None while a commit is in progress: it may have been acknowledged just now, and may not survive a crash."""
+    The accounts of `leavers` are locked, and the other replicas are too few to acknowledge a write.
+    So the primary's gtid_executed has all acknowledged writes. Every later primary must have these GTIDs.
+    Return None during a commit: that write may be acknowledged before it appears in gtid_executed."""
     source = _observation(report)
     if source is None or report.source_acks != state.source_acks or source.gtid_owned:
         return None
@@ -213,9 +216,9 @@ def _leave_short(
 
 
 def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list[str]:
-    """Return the `members` that have all that the primary had when `state` took effect on it.
+    """Return the `members` that have all of the primary's older transactions on disk.
 
-    Later transactions do not matter: their acknowledgements already follow the rules of `state`."""
+    "Older" means written before the primary was configured for `state`. Newer ones follow `state`'s rules."""
     seen = view.members[state.primary]
     source = _observation(seen.first or seen.report)
     if source is None:
@@ -229,9 +232,9 @@ def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list
 def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     """Return the next step towards the configured number of acknowledgements per commit.
 
-    The primary waits for `source_acks` replicas. A failover relies on `required_acks`, which must never be higher.
-    To lower the number, the Raft log changes first, then the primary. To raise it, `source_acks` rises first.
-    `required_acks` follows when that many replicas hold all older transactions."""
+    `source_acks`: how many replicas a commit must wait for. `required_acks`: how many replicas a failover
+    expects to have each write. So `required_acks` must never exceed `source_acks`. One step can lower both.
+    Raising starts with `source_acks`. `required_acks` follows when enough replicas have every earlier write."""
     k, waits = state.required_acks, state.source_acks
     wanted = wanted_acks(state, state.sync_set)
     replicas = _unlocked_replicas(state)
@@ -268,7 +271,7 @@ def _has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -
 
 
 def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
-    """Unlock the member's replication account, unless that could allow an unsafe acknowledgement."""
+    """Decide whether to unlock the member's replication account. None: keep it locked."""
     report = view.up(state, member)
     observation = _observation(report)
     if report is None or observation is None or report.version != state.version:
@@ -296,7 +299,7 @@ def _has_locked(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 
 def _is_needed_after_all(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether `member` must keep acknowledging after all, because too few other replicas can."""
+    """Whether `member` is still needed because too few other replicas can acknowledge writes."""
     if member not in state.sync_set:
         return state.is_short_of_replicas()
     lost = len(able_without(state, view, member)) < state.required_acks and not _may_lower(state, view)

@@ -66,7 +66,8 @@ def test_healthy_cluster(topic: Topic, expected: str):
 
 
 def test_healthy_cluster_as_a_whole():
-    assert line(healthy(), Topic.ALL).startswith("RAFTCTL OK - orders: primary db1, quorum 3/3, can lose 1|voters=3;")
+    text = line(healthy(), Topic.ALL)
+    assert text.startswith("RAFTCTL OK - orders: primary db1, quorum 3/3, can lose 1 of its members|voters=3;")
 
 
 @pytest.mark.parametrize("topic", list(Topic))

@@ -89,7 +89,7 @@ def test_table_of_a_cluster_in_trouble(orders, raftctl):
     orders.serve(answers)
     done = raftctl("status")
     assert stripped(done.stdout) == dedent("""
-        orders: critical; quorum 3/3, primary db1, can take 0 failures, transactions at risk unknown
+        orders: critical; quorum 3/3, primary db1, can take 0 failures, transactions at risk: unknown
 
         MEMBER  ADDRESS         ROLE  STATE    RAFT      TERM   LAG  GTID GAP  SEMI-SYNC  LEASE  VIA
         db1     192.0.2.1:3306  data  down     follower     5     -         -  -           3.8s  api

@@ -134,7 +134,7 @@ def test_a_person_can_return_to_the_old_log(directory: Path, config: Path) -> No
 
 def test_no_host_returns_to_an_earlier_incarnation(directory: Path, config: Path) -> None:
     join_with_empty_log(config, 3, "a")
-    with pytest.raises(HostError, match=r"another run of `force-members` \(incarnation 3\)"):
+    with pytest.raises(HostError, match=r"another run of `force-members` \(run 3\)"):
         join_with_empty_log(config, 2, "a")
     assert become_sole_voter(config, COMMAND) == LogEnd(3, 0, 0, "a")
 
@@ -142,7 +142,7 @@ def test_no_host_returns_to_an_earlier_incarnation(directory: Path, config: Path
 def test_a_host_of_another_branch_is_not_taken_for_one_that_has_joined(directory: Path, config: Path) -> None:
     """Another person forced this host into an incarnation of the same number. It would continue as a second cluster."""
     assert become_sole_voter(config, COMMAND).incarnation == 2
-    with pytest.raises(HostError, match=r"another run of `force-members` \(incarnation 2\)"):
+    with pytest.raises(HostError, match=r"another run of `force-members` \(run 2\)"):
         join_with_empty_log(config, 2, "b")
 
 

@@ -137,7 +137,7 @@ def test_strangers_cannot_fill_the_log() -> None:
         assert program.stderr
         lines = [program.stderr.readline() for _ in range(1000 + STRANGERS_LINES_MAX + 1)]
         assert sum("other" in line for line in lines) == 1000
-        assert f"{1000 - STRANGERS_LINES_MAX} lines about strangers were left out\n" in lines
+        assert f"{1000 - STRANGERS_LINES_MAX} lines about clients without a certificate were left out\n" in lines
         program.stdin.write("x")
         program.stdin.flush()
         assert program.stderr.read().endswith(" db1 later\n")

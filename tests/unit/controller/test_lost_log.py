@@ -36,7 +36,7 @@ def test_a_deleted_log_is_an_error(tmp_path: Path, what: str) -> None:
         for file in log.parent.iterdir():
             file.unlink()
         log.parent.rmdir()
-    with pytest.raises(CorruptLogError, match="is gone") as caught:
+    with pytest.raises(CorruptLogError, match="is missing") as caught:
         require_log(tmp_path, MINE)
     assert "member remove" in caught.value.hint
 

@@ -68,9 +68,9 @@ def test_a_mysql_group_has_settings_of_its_own(inventory: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "complaint", "hint"),
     [
-        ("group.bootstrap_group", "second group", "`raftctl bootstrap` founds the group"),
+        ("group.bootstrap_group", "second group", "`raftctl bootstrap` creates the group"),
         ("group_replication_force_members", "two groups", "`raftctl force-members`"),
-        ("group.member_weight", "follows from raftctl_priority", "`raftctl member set"),
+        ("group.member_weight", "comes from raftctl_priority", "`raftctl member set"),
         ("group.group_name", "cannot change while the group exists", "before `raftctl bootstrap`"),
         ("group.consistancy", "cannot be changed while the cluster runs", "group.consistency"),
     ],

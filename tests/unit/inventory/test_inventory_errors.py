@@ -87,7 +87,7 @@ def test_a_member_of_a_group_of_two_never_gives_up() -> None:
         ("{engine: galera}", "orders -> raftctl -> engine: must be semi-sync or group"),
         ("{engine: group, durability: all}", "orders -> raftctl -> durability: must be majority"),
         ("{group: {consistency: AFTER}}", "orders -> raftctl -> group: has no effect without `engine: group`"),
-        ("{engine: group, group: {bootstrap_group: true}}", "bootstrap_group: would found a second group"),
+        ("{engine: group, group: {bootstrap_group: true}}", "bootstrap_group: would create a second group"),
         ("{engine: group, group: {consistency: after}}", "consistency: must be EVENTUAL, BEFORE_ON_PRIMARY_FAILOVER"),
         ("{engine: group, group: {member_expel_timeout: 5s}}", "member_expel_timeout: must be a whole number"),
         ("{durability: most}", "orders -> raftctl -> durability: must be majority, all, async or a number"),
@@ -156,8 +156,8 @@ def test_an_error_names_the_group_that_defines_the_value() -> None:
         ("a: *b", "found undefined alias 'b'"),
         ("&a [*a]", "the inventory: must be a mapping"),
         ("all: {children: &c {orders: {children: *c}}}", "found unconstructable recursive node"),
-        ("a: {children: {b: }}\nb: {children: {a: }}", "a group cannot be below itself"),
-        ("a: {children: {all: }}", "a group cannot be below itself"),
+        ("a: {children: {b: }}\nb: {children: {a: }}", "a group cannot contain itself"),
+        ("a: {children: {all: }}", "a group cannot contain itself"),
         ("o: {hosts: {'db[1:99999999]': }}", "expands to more than 1000 hosts"),
         ("o: {hosts: {'d[0:99]b[0:99]': }}", "expands to more than 1000 hosts"),
         ("o: {hosts: {'db[3:1]': }}", "the end of the range is before its start"),
@@ -167,8 +167,8 @@ def test_an_error_names_the_group_that_defines_the_value() -> None:
         ("o: {hosts: [db1, db2]}", "o -> hosts: must be a mapping"),
         ("o: {hosts: {db1: }}", "contains no cluster: no group has `raftctl:` in its vars"),
         ("o: {vars: {raftctl: }}", "o: has no hosts"),
-        ("o: {vars: {raftctl: }, hosts: {'db 1': }}", "o -> db 1: the name of a host may only contain letters"),
-        ("'a/b': {vars: {raftctl: }, hosts: {db1: }}", "a/b: the name of a cluster may only contain letters"),
+        ("o: {vars: {raftctl: }, hosts: {'db 1': }}", "o -> db 1: a host name must have 1 to 64 characters: letters"),
+        ("'a/b': {vars: {raftctl: }, hosts: {db1: }}", "a/b: a cluster name must have 1 to 64 characters: letters"),
         ("o: {vars: {raftctl: }, hosts: {w1: {raftctl_role: witness}}}", "o: has no host with raftctl_role data"),
         ("o: {vars: {raftctl: }, hosts: db1.prod.example.com}", "the name is longer than 19 characters"),
         ("{a: {vars: {raftctl: }, hosts: d}, b: {vars: {raftctl: }, hosts: d}}", "b -> d: is also a member of a"),
@@ -241,7 +241,7 @@ _trees = st.recursive(
 
 def test_only_a_new_cluster_needs_an_odd_number_of_voters() -> None:
     cluster = parse_inventory(b"o: {vars: {raftctl: }, hosts: 'db[1:4]'}").cluster()
-    with pytest.raises(UsageError, match="o: has 4 voters: they tolerate the loss of 1, no more than 3 would"):
+    with pytest.raises(UsageError, match="o: has 4 voters, which is no safer than 3: in both cases, 1 may fail"):
         require_odd_number(cluster)
 
 

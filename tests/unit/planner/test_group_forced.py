@@ -53,7 +53,7 @@ UNDECIDED = {
     "db1 must report first": [outside("db2"), outside("db3")],
     "the data of db1 are gone": [outside("db1", "E:1-3"), outside("db2"), outside("db3")],
     "3 transactions are only on db2": [outside("db1"), outside("db2", "A:1-100,B:1-3"), outside("db3", "A:1-100,C:1")],
-    "no member has 10 transactions": [outside(name, "A:1-40") for name in ("db1", "db2", "db3")],
+    "10 acknowledged transactions are missing": [outside(name, "A:1-40") for name in ("db1", "db2", "db3")],
     "InnoDB reports damaged data": [outside("db1", "A:1-101", damage="page 7"), outside("db2"), outside("db3")],
 }
 

@@ -84,7 +84,7 @@ CASES = {
         STEADY,
         "db1",
         a_source(waiting=1, clients=0, donates=True),
-        (FENCE("a CLONE from here waits for commits that nobody can acknowledge"),),
+        (FENCE("a CLONE from this server waits for commits that no replica can acknowledge"),),
         a_context(commits_stalled=True),
     ),
     "a promoted member that is alone in the sync set stays read-only": Case(
