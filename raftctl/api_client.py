@@ -190,8 +190,8 @@ class ApiClient:
                 if refusal.leader in members and time.monotonic() < began + LEADER_SECONDS:
                     waiting = list(dict.fromkeys([refusal.leader, *waiting, name]))
         raise NoQuorumError(
-            f"no controller could handle this: {'; '.join(f'{name}: {error}' for name, error in errors.items())}",
-            hint="see `raftctl status` for who is missing",
+            f"no controller handled the request: {'; '.join(f'{name}: {error}' for name, error in errors.items())}",
+            hint="run `raftctl status` to see which members are missing",
         )
 
     def call(

@@ -3,10 +3,10 @@
 Anybody can connect, but a flood must not delay Raft's heartbeats. So each port has these limits:
 
 - At most PLACES connections are open. To make room, the listener closes an old connection.
-  It picks the busiest network, then the busiest host there: one machine can use many IPv6 addresses.
-  This choice ignores a few connections of each host that has shown a certificate.
+  It counts connections per subnet, and picks the host with the most connections in the busiest subnet.
+  If a host has shown a certificate, its first PLACES_RESERVED connections are not counted.
 - The kernel keeps a new connection until the client sends data. So silent clients cost no CPU time.
-- TLS handshakes start one at a time, PACE_SECONDS apart. Networks and hosts take turns.
+- TLS handshakes start one at a time, PACE_SECONDS apart. Subnets and hosts take turns.
 - The listener closes a connection if its handshake takes longer than OPEN_SECONDS.
 - If the process runs out of file descriptors or memory, it accepts no connections for a short time."""
 
@@ -38,7 +38,9 @@ _EXHAUSTED: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.
 
 @functools.lru_cache(1000)
 def network(host: str) -> str:
-    """Return the first 64 bits of an IPv6 address, or an IPv4 address itself."""
+    """Return an IPv4 address unchanged, or the /64 subnet of an IPv6 address.
+
+    One machine can use all addresses of its IPv6 subnet."""
     address = ipaddress.ip_address(host)
     return host if address.version == 4 or address.ipv4_mapped else hex(int(address) >> 64)
 

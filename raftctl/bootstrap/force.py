@@ -1,7 +1,7 @@
 """`raftctl force-members`: continue with the surviving members after the majority is lost.
 
-The command stops the survivors' controllers and changes their Raft logs on disk (rule R10). It also raises the
-cluster's *incarnation* number. Controllers with different numbers do not work together. The command can be repeated.
+The command stops the survivors' controllers and changes their Raft logs on disk (rule R10). It also increases a
+counter, the *incarnation*. Controllers with different incarnations do not work together. The command can be repeated.
 
 Known limit: if a member has just moved to a new host, the survivors may not know its new replication password.
 That member then cannot replicate until the operator runs `raftctl member rebuild`."""
@@ -240,7 +240,7 @@ def _came_back(why: str, reason: ForceReason) -> RefusedError:
 def _end_old_group(members: Sequence[InventoryHost]) -> None:
     """End the old Group Replication group by killing the mysqld of each member.
 
-    After the restart, no server is in a group. The new primary must be the last host in `members`."""
+    Each mysqld then restarts without joining a group. The new primary must be the last host in `members`."""
     # STOP GROUP_REPLICATION would take a minute, and group_replication_force_members would keep the old group name.
     for host in members:
         services_of(host).kill(Unit.MYSQLD, timeout=CALL_SECONDS)
@@ -249,7 +249,7 @@ def _end_old_group(members: Sequence[InventoryHost]) -> None:
 def _choose_donor(
     survivors: Sequence[InventoryHost], plan: ForcePlan, *, by: str
 ) -> tuple[InventoryHost, ForceMembers]:
-    """Return the surviving host with the newest Raft log, and a ForceMembers entry for that log."""
+    """Return the survivor with the newest Raft log, and a ForceMembers entry for that log."""
     ends = {host.name: _decode_end(run_on_host(host, "log-end")) for host in survivors}
     name, number = choose_log_donor(ends, target=plan.target, incarnation=plan.incarnation)
     donor = next(host for host in survivors if host.name == name)
@@ -268,10 +268,11 @@ def _choose_donor(
 
 
 def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command: ForceMembers) -> None:
-    """Append `command` to the Raft log of `donor`, and empty the logs of the other hosts.
+    """Append `command` to the Raft log of `donor`, and empty the Raft logs of `others`.
 
-    The caller must first stop all their controllers. This function starts them again. If a log cannot be emptied,
-    that controller stays stopped. With its old log, it could keep the old cluster running, and writes could be lost."""
+    The caller must first stop the controllers on `donor` and `others`. This function starts them again.
+    If a host's log cannot be emptied, the controller on that host stays stopped.
+    Otherwise, that controller could keep the old cluster running, and writes could be lost."""
     stopped = [host.name for host in others]
 
     def join(host: InventoryHost) -> None:
@@ -299,9 +300,9 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
 def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: int) -> tuple[str, int]:
     """Return the survivor with the newest Raft log, and the cluster's new incarnation.
 
-    The incarnation is a number that grows with each `force-members`. Normally, return `incarnation`.
-    If a survivor already has that number or a higher one, but no such survivor has log entries,
-    return the highest number plus 1. Raises HostError if all logs are empty."""
+    The incarnation is a number that grows with each `force-members`. Normally, the new one is `incarnation`.
+    Exception: some survivors already have that number or a higher one, and all of them have empty logs.
+    Then the new incarnation is their highest number plus 1. Raises HostError if no survivor has log entries."""
     logs = {name: end for name, end in ends.items() if end.last_index}
     if not logs:
         raise HostError(f"the Raft logs of {', '.join(ends)} are empty: the cluster cannot continue from them")
@@ -363,8 +364,8 @@ def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
     away = [name for name in plan.excluded if name not in plan.fence]
     if away:
         lines.append(
-            f"exclude {', '.join(away)}. START THEM ONLY WHEN THEIR NETWORK TO {plan.survivors[0]} WORKS. Then they "
-            "join again by themselves. Without this connection, they might continue the old cluster and accept writes"
+            f"exclude {', '.join(away)}. Start them ONLY when they can reach {plan.survivors[0]}: then they join "
+            "again by themselves. If you start them earlier, they might continue the old cluster and accept writes"
         )
     return lines
 

@@ -137,8 +137,8 @@ def _require_ours(cluster: ClusterInventory, used: Mapping[str, str], ours: Secr
         raise RefusedError(
             f"the MySQL passwords on {', '.join(others)} differ from those in {cluster.credentials}",
             reason="other-passwords",
-            hint="copy that directory from the machine where you last ran `raftctl rotate passwords`. If it is lost, "
-            "copy secrets.json from raftctl_dir on one of these hosts",
+            hint="copy that directory from the machine where you last ran `raftctl rotate passwords`. "
+            "If you have no such copy, take secrets.json from raftctl_dir on one of these hosts",
         )
 
 

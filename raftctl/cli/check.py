@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from raftctl.cli.nagios import CheckResult
 
 CHECKS = "quorum, primary, replication, lag, controllers or all"
-_LAG = "Replication lag in seconds that triggers"
+_LAG = "Limit for the replication lag, in seconds"
 
 
 def unknown(text: str) -> NoReturn:
@@ -42,24 +42,23 @@ def check(
     options: Options,
     topic: Annotated[str, typer.Argument(metavar="TOPIC", help=f"{CHECKS} [default: all].")] = "all",
     warning: Annotated[
-        str, typer.Option("--warning", "-w", metavar="RANGE", show_default=False, help=f"{_LAG} WARNING [default: 10].")
+        str, typer.Option("--warning", "-w", metavar="RANGE", show_default=False, help=f"{_LAG} [default: 10].")
     ] = "10",
     critical: Annotated[
         str,
-        typer.Option("--critical", "-c", metavar="RANGE", show_default=False, help=f"{_LAG} CRITICAL [default: 60]."),
+        typer.Option("--critical", "-c", metavar="RANGE", show_default=False, help=f"{_LAG} [default: 60]."),
     ] = "60",
 ) -> None:
     """Check the cluster's health for Nagios or cron.
 
-    Prints one line for each cluster, the worst first. Exit codes: 0 is OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN. CRITICAL
-    includes a cluster without quorum and one that does not answer. UNKNOWN means that the check itself is not
+    Prints one line for each cluster, the worst first. Exit codes: 0 is OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
+    A cluster that has no quorum or does not answer is CRITICAL. UNKNOWN means that the check itself is not
     configured correctly.
 
-    -w and -c are ranges as in every Nagios plugin: 10 means "alert above 10", 10:60 "alert outside", @10:60 "alert
-    inside". Because -c means --critical in this command, choose a cluster with --cluster.
+    -w and -c take Nagios ranges. `10` alerts above 10. `10:60` alerts below 10 or above 60. `@10:60` alerts
+    from 10 to 60. In this command, -c means --critical. To choose a cluster, use --cluster.
 
-    Example: raftctl check lag -w 10 -c 60
-    """
+    Example: raftctl check lag -w 10 -c 60"""
     from raftctl.cli.nagios import CheckResult, Level, lines
 
     try:

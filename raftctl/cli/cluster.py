@@ -131,7 +131,7 @@ class Cluster:
         if not now.quorum.ok:
             why = "; ".join(issue.text for issue in now.issues if issue.code is IssueCode.NO_QUORUM)
             raise NoQuorumError(
-                f"{self.name} has no quorum: {why}", hint="see `raftctl status` for who is missing and why"
+                f"{self.name} has no quorum: {why}", hint="run `raftctl status` to see which members are missing"
             )
         return now
 

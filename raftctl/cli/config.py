@@ -32,10 +32,9 @@ Changes = Annotated[
 @app.command("show")
 @with_options
 def show(options: Options) -> None:
-    """Show the running settings and where the inventory differs.
+    """Show the cluster's current settings, and mark differences from the inventory.
 
-    Example: raftctl config show
-    """
+    Example: raftctl config show"""
     from raftctl.cli.cluster import open_cluster
     from raftctl.cli.clusters import OwnCluster
     from raftctl.cli.render import Cell, Column, console, emit, line, table

@@ -100,7 +100,7 @@ def trust(config: Config, member: Annotated[str, typer.Argument(metavar="MEMBER"
 def pre_stop(
     config: Config,
     stop: Annotated[
-        bool, typer.Option("--stop", help="Then stop mysqld too. It is killed if commits still wait.")
+        bool, typer.Option("--stop", help="Also stop mysqld. If a commit is still running, kill mysqld.")
     ] = False,
     timeout: Annotated[
         float,
@@ -109,9 +109,9 @@ def pre_stop(
 ) -> None:
     """Make another member primary before a planned stop.
 
-    Run it before you stop this host or its mysqld. If no member can take over, it kills mysqld, so that no waiting
-    commit is reported as successful. With Group Replication, mysqld leaves its group instead, if that is safe.
-    """
+    Run this command before you stop this host or its mysqld. If no member can take over, the command kills
+    mysqld. A normal shutdown would report success for commits that no replica has.
+    With Group Replication, mysqld leaves its group instead of being killed, if that is safe."""
     from raftctl.controller.mysqld_unit.pre_stop import pre_stop as run_pre_stop
 
     for line in run_pre_stop(config, stop=stop, timeout=timeout):

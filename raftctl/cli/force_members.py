@@ -28,9 +28,9 @@ Fence = Annotated[
 ]
 Confirm = Annotated[
     str | None,
-    typer.Option("--confirm", metavar="CLUSTER", help="Do not ask for confirmation. Give the cluster's name."),
+    typer.Option("--confirm", metavar="CLUSTER", help="Confirm in advance with the cluster's name."),
 ]
-NotEnough = Annotated[bool, typer.Option("--yes", "-y", help="Does not confirm this command: use --confirm.")]
+NotEnough = Annotated[bool, typer.Option("--yes", "-y", help="This command needs --confirm instead of --yes.")]
 
 
 @with_options
@@ -135,8 +135,8 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
         ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",
         ForceReason.UNSOUND_DATA: "name a member with intact data too, or restore a backup: see docs/majority-lost.md",
         ForceReason.NOT_NEEDED: "if writes still fail, see `raftctl status`. If an interrupted `force-members` stopped "
-        "other members, name them too. To exclude a primary that still works: stop its mysqld, omit its name, and add "
-        "--fence",
+        "more members, add their names to the command. To exclude a working primary, first stop its mysqld. Then run "
+        "the command with --fence and without the primary's name",
     }
     return RefusedError(
         "; ".join(r.text for r in refusals), reason=first.reason.value, hint=hints.get(first.reason, "")

@@ -27,7 +27,7 @@ def history(
             "-n",
             metavar="N",
             min=0,
-            help="Show only the last N, 0 for all [default: 20, or all with --since].",
+            help="Show only the last N entries. Use 0 to show all [default: 20; all with --since].",
         ),
     ] = None,
     since: Since = None,

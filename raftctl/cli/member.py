@@ -190,11 +190,10 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 def rejoin(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
     """Let a member replicate again, or show why it cannot.
 
-    Works only if the member has no transactions that the primary lacks. Otherwise use `raftctl member rebuild`. Also
-    cancels a running removal.
+    If the member has transactions that the primary lacks, use `raftctl member rebuild` instead.
+    If `raftctl member remove` is in progress for the member, this command cancels the removal.
 
-    Example: raftctl member rejoin db3
-    """
+    Example: raftctl member rejoin db3"""
     from raftctl.cluster.request_bodies import RejoinRequest
 
     request = _Request(options, "rejoin", RejoinRequest(name=name))
@@ -327,7 +326,7 @@ class _Request:
         check_passwords_in_use(inventory, others, load_secrets(inventory.credentials / "secrets.json"))
 
     def observations(self) -> dict[str, MySQLObservation]:
-        """Return the last known state of each other member's mysqld."""
+        """Return the last known mysqld state of all members except this one."""
         reports = {name: facts.report.mysql for name, facts in self._facts().items() if name != self.name}
         return {name: mysql.observation for name, mysql in reports.items() if mysql and mysql.observation}
 

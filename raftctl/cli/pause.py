@@ -22,7 +22,7 @@ Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Reason, s
 def pause(options: Options, reason: Reason = "", dry_run: DryRun = False, yes: Yes = False) -> None:  # noqa: ARG001
     """Stop automatic failover until `raftctl resume`.
 
-    For maintenance, for the whole cluster. Manual switchover and failover still work.
+    Use it for maintenance. It affects the whole cluster. Manual switchover and failover still work.
 
     Example: raftctl pause --reason "new switch"
     """

@@ -72,7 +72,7 @@ def up(
     witnesses: Annotated[int, typer.Option(metavar="N", help="Number of members that only vote: w1, w2, ...")] = 0,
     engine: Annotated[EngineChoice | None, typer.Option(help="Replication engine [default: semi-sync].")] = None,
     network: Annotated[
-        Network, typer.Option(help="loopback: one address for all. netns: a network namespace each (needs root).")
+        Network, typer.Option(help="loopback: hosts share one address. netns: each has its own (needs root).")
     ] = Network.LOOPBACK,
     driver: Annotated[
         Driver, typer.Option(help="Run each host as local processes, or as a container with systemd and SSH.")
@@ -186,12 +186,11 @@ def kill(
 @app.command("stop")
 @with_options
 def stop(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
-    """Stop a host or one of its processes cleanly.
+    """Stop a host or one of its processes cleanly, until `sandbox start`.
 
-    If it runs the primary, another member takes over first. It stays down until `sandbox start`.
+    If the host is the primary, another member takes over first.
 
-    Example: raftctl sandbox stop /tmp/s db1
-    """
+    Example: raftctl sandbox stop /tmp/s db1"""
     _open(directory).stop(name, part.target)
 
 
@@ -239,12 +238,12 @@ def partition(
         bool, typer.Option("--one-way", help="Drop only packets from the first side to the second.")
     ] = False,
 ) -> None:
-    """Cut the network between groups of members.
+    """Split the network into sides that cannot reach each other.
 
-    Members that you do not name form another side. Earlier partitions stay. Needs --network netns or --driver docker.
+    Each argument lists the members of one side. All remaining members are one more side.
+    Earlier partitions stay. The sandbox must use --network netns or --driver docker.
 
-    Example: raftctl sandbox partition /tmp/s db1 db2,db3
-    """
+    Example: raftctl sandbox partition /tmp/s db1 db2,db3"""
     _open(directory).partition([side.split(",") for side in sides], one_way=one_way)
 
 

@@ -97,10 +97,10 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
 
 
 def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState | Rejection:
-    """Make `command.target` the primary. Transactions that it lacks are lost.
+    """Make `command.target` the primary, with the role `data`. Transactions it lacks are lost.
 
     Commits then do not wait for replicas, because no other member is known to have the target's data.
-    The other members must compare their data with the target's before they can replicate."""
+    The other data members must compare their data with the target's before they can replicate."""
     if command.incarnation <= state.incarnation:
         return Rejection.STALE
     target = state.members.get(command.target)

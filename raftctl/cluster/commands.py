@@ -137,9 +137,10 @@ class ShrinkSyncSet(Decision, frozen=True, kw_only=True, tag="shrink-sync-set"):
     The replication accounts of `members` must already be locked.
     At least `required_acks` other replicas must have every write that `members` may have acknowledged.
 
-    If too few replicas remain, the durability policy decides. With `available`, this command may lower
-    `required_acks`. With `strict`, commits wait for more replicas. In that case, set `required_gtids` to
-    the primary's GTID set. From then on, only a member with these transactions can become the primary."""
+    If too few replicas remain, the result depends on the durability policy:
+    - `available`: this command may lower `required_acks`.
+    - `strict`: commits wait until there are enough replicas again. Set `required_gtids` to the primary's
+      GTID set. From then on, only a member with these transactions can become the primary."""
 
     members: tuple[str, ...]
     required_acks: int
@@ -203,7 +204,7 @@ class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
 
 
 class CompleteJoin(Decision, frozen=True, kw_only=True, tag="complete-join"):
-    """Finish adding a member. If it may become the primary, `durability` can now rely on it."""
+    """Finish adding a member. A data member now counts for the setting `durability`."""
 
     member: str
 

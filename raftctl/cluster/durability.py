@@ -83,5 +83,5 @@ def _configured(durability: str, members: int) -> int:
         case word:
             raise UsageError(
                 f"durability ({word}): must be majority, all, async or a number of 1 or more",
-                hint="omit it for majority, which suits most clusters",
+                hint="the default is `majority`, which suits most clusters",
             )

@@ -80,13 +80,15 @@ class MemberReport(msgspec.Struct, frozen=True):
     """A controller's report about its own host.
 
     `version`: the version of the cluster state that the controller acts on.
-    `fenced_epoch`: each change of primary has a number (epoch). This member is fenced for the change with
-        this number, or the value is 0 (rule R3). A fenced replica receives nothing more from the old
-        primary. A fenced old primary is read-only and has no commit in progress.
+    `fenced_epoch`: the number (epoch) of the change of primary for which this member is fenced (rule R3).
+        The value is 0 if the member is not fenced. A fenced replica receives nothing more from the old primary.
+        A fenced old primary is read-only and has no commit in progress.
     `holds`: the GTIDs that this member has executed or received, read *after* it was fenced.
     `locked` (primary only): the members that cannot acknowledge. The primary has verified this.
-    `source_acks` (primary only): how many acknowledgements each new commit waits for, None if unknown.
+    `source_acks` (primary only): how many acknowledgements a commit waits for, None if that is not certain.
+        The number applies to all commits that are not yet in `mysql.observation`.
     `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
+        If mysqld left the group in another way, the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
     `hears_primary`: this controller receives reports from the primary's controller."""
 

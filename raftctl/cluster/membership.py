@@ -1,6 +1,6 @@
 """Apply the membership commands to the cluster state, for `raftctl.cluster.apply`.
 
-There are two member lists: Raft's says who votes, and the cluster state's has the addresses. They change in steps:
+Raft keeps a list of voters. The cluster state keeps a list of members with addresses. Both lists change in steps:
 
     add a member         AddMember -> Raft adds a non-voter -> Raft makes it a voter -> CompleteJoin
     remove a member      BeginRemoval -> (switchover, stop acknowledging) -> Raft removes it -> RemoveMember
@@ -51,7 +51,7 @@ def _add(state: ClusterState, command: c.AddMember) -> ClusterState | Rejection:
 
 
 def _join_as_data(state: ClusterState, member: Member) -> ClusterState:
-    """Add a member that has MySQL. Block its replication for now, because its data is unknown."""
+    """Add a member with the role `data`. It may not replicate yet: its data is unknown."""
     return replace(
         state,
         members=state.members | {member.name: member},

@@ -72,7 +72,7 @@ class PauseRequest(_Body, frozen=True):
 
 
 class SettingsRequest(_Body, frozen=True):
-    """POST /v1/settings. `replaces` must equal the current settings version (`settings_number`)."""
+    """POST /v1/settings. `replaces` must equal the current `settings_number`."""
 
     replaces: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
     settings: Settings

@@ -1,8 +1,8 @@
 """Apply the commands that change the primary or the semi-sync configuration.
 
-A new primary must have every acknowledged write (rule R6). The state lists the older writes in
-`required_gtids`. Each newer write is on at least `required_acks` replicas. Example: if 2 of 4 replicas
-must acknowledge, then any 3 replicas together have all newer writes (`ClusterState.fence_quorum`)."""
+A new primary must have every acknowledged write (rule R6). Each such write is listed in
+`state.required_gtids`, or is stored on at least `required_acks` replicas. Example: if a write is on
+2 of 4 replicas, then any 3 replicas include one that has it (`ClusterState.fence_quorum`)."""
 
 from __future__ import annotations
 
@@ -41,9 +41,9 @@ def assert_invariants(state: ClusterState) -> None:
     assert state.primary not in state.locked, "the primary's replication account is not locked"
     assert all(m in state.sync_set and gtids <= state.required_gtids for m, gtids in state.held.items()), "members of S"
     assert 0 <= state.required_acks <= state.source_acks, "the primary waits for the required acknowledgements"
-    assert bool(state.early) == (state.phase is Phase.PREPARING), "only a switchover moves replicas before promotion"
+    assert bool(state.early) == (state.phase is Phase.PREPARING), "`early` is set only in the phase PREPARING"
     if state.settings.durability_policy == "available":
-        assert state.source_acks < len(state.sync_set), "the primary waits for no more replicas than `sync_set` has"
+        assert state.source_acks < len(state.sync_set), "`sync_set` has enough replicas to acknowledge a write"
 
 
 def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterState | Rejection:
@@ -119,7 +119,7 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
 
 
 def _allows(settings: Settings, acks: int, size: int) -> bool:
-    """Whether a commit may wait for `acks` replicas. `size` counts the replicas and the primary.
+    """Whether a commit may wait for `acks` replicas. `size`: replicas plus primary.
 
     The policy `strict` allows `acks` to exceed the number of replicas. Other policies do not."""
     return acks >= 0 and (acks < size or settings.durability_policy == "strict")

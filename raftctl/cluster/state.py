@@ -189,7 +189,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     def accounts(self) -> int:
         """A number that changes whenever the replication accounts need an update.
 
-        The number changes when a member is added or removed, and with `force-members`, which can undo either."""
+        Adding or removing a member changes the number. So does `force-members`, which may undo such a step."""
         return self.member_changes + self.incarnation - 1
 
     @property
@@ -240,8 +240,9 @@ class ClusterState(msgspec.Struct, frozen=True):
     def fence_quorum(self) -> int:
         """Return the number of replicas that a failover must cut off from the old primary.
 
-        The old primary then cannot get enough acknowledgements (rule R3). But `durability: async` needs no
-        acknowledgements. The result is then a majority of the data members, or 1 if there is only one replica."""
+        Without these replicas, the old primary cannot get enough acknowledgements (rule R3).
+        With `durability: async`, commits need no acknowledgement, so no number is safe.
+        The result is then a majority of the data members, or 1 if there is only one replica."""
         if self.is_async:
             data = len(self.lasting_data_members)
             return min(data // 2 + 1, max(data - 1, 1))

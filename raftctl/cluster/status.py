@@ -147,7 +147,7 @@ def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
 def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
     """Return the cluster's health. The worst issue decides.
 
-    If the quorum is unknown, the health is also critical, unless `rows` shows a writable mysqld."""
+    The issue QUORUM_UNKNOWN counts as critical if `rows` shows no writable mysqld."""
     unknown = any(issue.code is IssueCode.QUORUM_UNKNOWN for issue in issues)
     if unknown and not any(row.mysql is not None and row.mysql.writable for row in rows):
         return Health.CRITICAL
@@ -405,12 +405,12 @@ def _pause(state: ClusterState | None) -> PauseInfo | None:
 
 
 def failures_tolerated(state: ClusterState | None, rows: tuple[MemberRow, ...], quorum: Quorum) -> int:
-    """Return how many more members can fail while the cluster still accepts writes.
+    """Return how many more members can fail without stopping writes forever.
 
     Any member may fail, including the primary. Three conditions must still hold:
     - A majority of the voters is reachable.
-    - A primary is left, and `required_acks` replicas can acknowledge (policy `available`: only a primary).
-    - A failover can disconnect enough replicas to stop the old primary's commits (`fence_quorum`, rule R3)."""
+    - There is a primary. With the durability policy `strict`, `required_acks` replicas can also acknowledge.
+    - If the primary fails, enough replicas are left to block its commits (`fence_quorum`, rule R3)."""
     if state is None or not quorum.ok:
         return 0
     primary = next((row.mysql for row in rows if row.name == state.primary), None)

@@ -116,7 +116,7 @@ class GroupRow(msgspec.Struct, frozen=True):
 class MySQLRow(msgspec.Struct, frozen=True):
     """The mysqld of one member.
 
-    `semi_sync`: whether commits wait for acknowledgements (primary), or mysqld sends them (replica).
+    `semi_sync`: whether semi-synchronous replication is active on this server.
     With Group Replication, `semi_sync` is None and `group` is set.
     `gtid_gap`: how many of the primary's transactions are not executed here yet.
     `receive_gap`: how many of the primary's transactions are not received here yet.

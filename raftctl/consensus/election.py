@@ -180,10 +180,10 @@ def _vote_refusal(state: State, message: PreVote | RequestVote) -> str:
 
 
 def _outranks(state: State, message: PreVote) -> bool:
-    """Whether this node wins a tie between two candidates with equal logs. The greater id wins.
+    """Whether this node wins against another candidate with an equal log. The greater id wins.
 
-    Return False if the sender has voted against this node, or after INSISTING_CAMPAIGNS failed elections.
-    In these cases, the sender may be the only node that can reach a majority."""
+    This node gives way if the other candidate has voted against it. It also gives way after it has lost
+    INSISTING_CAMPAIGNS elections. In both cases, the other candidate may be the only one that can reach a majority."""
     if state.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE) or state.campaigns > INSISTING_CAMPAIGNS:
         return False
     equal_logs = (message.last_log_index, message.last_log_term) == (state.log.last_index, state.log.last_term)

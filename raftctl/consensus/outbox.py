@@ -26,7 +26,7 @@ class Outbox:
         self._writing: deque[tuple[int, float]] = deque()  # (ticket, time of issue) of writes that still run
 
     def send(self, message: AnyMessage) -> None:
-        """Send without waiting for the disk. Use this only if `message` needs no unfinished write."""
+        """Send `message` at once. Use this only if it does not depend on a pending disk write."""
         self.messages.append(message)
 
     def send_when_durable(self, message: AnyMessage, *, unstaged: bool) -> None:
@@ -62,7 +62,7 @@ class Outbox:
 
     @property
     def writing_since(self) -> float:
-        """Return the request time of the oldest unfinished disk write, or math.inf if there is none."""
+        """Return when the oldest unfinished disk write was requested, or math.inf if none."""
         return self._writing[0][1] if self._writing else math.inf
 
     def open_ticket(self, now: float) -> int:

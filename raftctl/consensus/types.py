@@ -217,16 +217,16 @@ class ReadResult(msgspec.Struct, frozen=True):
 class Ready(msgspec.Struct, frozen=True):
     """Everything the caller must do now, in this order:
 
-    1. Send `messages` at once. They need not wait for step 2. This is safe, because a leader counts its own
+    1. Send `messages` at once, without waiting for step 2. This is safe: a leader counts its own
        copy of an entry towards the majority only after the fsync (Raft thesis 10.2.1).
-    2. Write `hard_state`, `snapshot` and `entries` (each if present) durably, in this order, in one write.
-       A crash may cut off the end of this write, but must not leave a gap. `snapshot` replaces the whole
-       log. `entries` replace the log from `entries[0].index` on.
-    3. Only then call `Raft.persisted(ticket)`. `ticket` is the number of this write, 0 if there is nothing
-       to write. The next Ready holds the messages that waited for the write (votes, acknowledgements).
-       Pass tickets in order. A call also confirms all earlier writes, so several writes can share one fsync.
-    4. If `restore` is present, replace the state machine's state with it. Then apply `committed` in order.
-       Both are already durable on this node."""
+    2. Save `hard_state`, `snapshot` and `entries` in one durable write, in this order. Skip empty fields.
+       A crash may cut off the end of this write, but must not leave a gap.
+       `snapshot` replaces the whole log. `entries` overwrite the log, starting at their first index.
+    3. After the fsync, call `Raft.persisted(ticket)`. `ticket` is the write's number (0: nothing to write).
+       Report writes in order. If several writes share one fsync, you need to report only the last write.
+       The next Ready then contains the votes and acknowledgements that waited for the write.
+    4. If `restore` is set, load it into the state machine. Then apply the `committed` entries in order.
+       `restore` and `committed` are already durable on this node."""
 
     ticket: int = 0
     hard_state: HardState | None = None

@@ -26,10 +26,10 @@ def is_dying(pid: int) -> bool:
 
 
 def watch_threads(pid: int) -> list[int]:
-    """Return file descriptors that become readable as soon as the process begins to die.
+    """Return file descriptors that signal a process's death early. The caller closes them.
 
-    The last thread of a process ends late, because it frees the memory. So the descriptors watch two
-    threads: at least one ends early. The caller closes the descriptors. Before Linux 6.9, the list is empty."""
+    Each watches one old thread, and becomes readable when that thread ends. A process's last thread ends slowly,
+    because it must free the memory. So two threads are watched. Before Linux 6.9, the list is empty."""
     descriptors = []
     with contextlib.suppress(OSError):
         # oldest first; the main thread is of no use, because Linux reports its end only after all others

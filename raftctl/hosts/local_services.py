@@ -1,4 +1,4 @@
-"""This host's service manager. The watchdog needs it, so use only the standard library."""
+"""This host's service manager. The watchdog runs this code: import no third-party library."""
 
 from __future__ import annotations
 

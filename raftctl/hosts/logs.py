@@ -59,7 +59,7 @@ class Unseen:
     def of(self, lines: Sequence[LogLine]) -> list[LogLine]:
         """Return the lines that the previous read did not contain.
 
-        Ignore lines whose time is before the end of the log as it was first shown."""
+        Skip lines that are older than the newest line given to the constructor."""
         left = Counter(self._seen)
         new = []
         for line in lines:

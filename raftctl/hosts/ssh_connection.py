@@ -187,8 +187,8 @@ class _Refuse(paramiko.MissingHostKeyPolicy):
         port = f"-p {self._route.port} " if self._route.port != 22 else ""
         raise HostError(
             f"{self._access.host}: its host key is not known: {fingerprint(key)}",
-            hint=f"check this fingerprint on that host with `ssh-keygen -lf` and /etc/ssh/ssh_host_*_key.pub. "
-            "To accept the key, run "
+            hint="on that host, run `ssh-keygen -lf FILE` for each file /etc/ssh/ssh_host_*_key.pub. "
+            "If one fingerprint matches, accept the key: run "
             f"`ssh {port}{self._route.user}@{self._access.host}`, which writes {self._route.known_hosts[0]}",
         )
 
@@ -210,8 +210,8 @@ def _translated(error: Exception, access: SSHAccess, route: Route) -> HostError:
         case paramiko.AuthenticationException():
             return HostError(
                 f"{who}: no key was accepted",
-                hint="use a key that the host's authorized_keys lists. Name it in ansible_ssh_private_key_file or the "
-                "SSH configuration, or add it to an agent",
+                hint="use a key that is listed in authorized_keys on the host. Name the key in "
+                "ansible_ssh_private_key_file or in the SSH configuration, or add it to an agent",
             )
         case _:
             return HostError(f"{who} failed: {error or type(error).__name__}")

@@ -38,10 +38,10 @@ Run = Callable[[Sequence[str], float], CommandResult]
 
 
 def run_here(argv: Sequence[str], timeout: float) -> CommandResult:
-    """Run a program on this host, in a separate thread.
+    """Run a program on this host. Raises HostError after `timeout` seconds.
 
-    If the disk stalls, starting or killing the program can hang. This blocks the thread, but not the caller.
-    The caller gets HostError after `timeout` seconds."""
+    If the disk stalls, starting or killing the program can hang. So a separate thread runs the program,
+    and the caller never waits longer than `timeout`."""
     if not _threads.acquire(blocking=False):
         raise HostError(f"cannot run {argv[0]}: {THREADS_MAX} earlier programs have not finished")
     outcome: Future[CommandResult] = Future()

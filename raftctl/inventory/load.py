@@ -58,8 +58,8 @@ def find_inventory(
     """Find the inventory file. Raises UsageError if there is none.
 
     Order: `explicit`, RAFTCTL_INVENTORY, inventory.yaml in ./, ~/.config/raftctl/ and /etc/raftctl/.
-    If run as root and other users can change ./inventory.yaml, calls `ignored(path)` and raises UsageError.
-    It does not try the remaining files in that case, because they may describe another cluster."""
+    The root user must not use ./inventory.yaml if other users can change it. In that case, call
+    `ignored(path)` and raise UsageError. Do not try the remaining files: they may describe another cluster."""
     named = explicit or os.environ.get("RAFTCTL_INVENTORY")
     if named:
         source = "-i" if explicit else "RAFTCTL_INVENTORY"
@@ -81,8 +81,8 @@ def find_inventory(
                     return path
                 ignored(path)
                 raise UsageError(
-                    "no other inventory was tried, because it may describe another cluster",
-                    hint="name the one that you mean with -i FILE or RAFTCTL_INVENTORY",
+                    "raftctl does not look for a different inventory, because that file may describe another cluster",
+                    hint="name your inventory with -i FILE or RAFTCTL_INVENTORY",
                 )
     raise UsageError(
         f"there is no inventory: looked for {', '.join(map(str, usual))}",
@@ -136,7 +136,7 @@ def inventory_from(document: Any, path: Path) -> Inventory:
 
 
 _TIMES = ("raft.election_timeout", "raft.heartbeat_interval")
-_TIMES_HINT = "bootstrap sets the Raft timeouts once, because safe fencing of the primary depends on them"
+_TIMES_HINT = "the Raft timeouts cannot change after bootstrap, because safe fencing of the primary depends on them"
 
 
 def changed_settings(path: Path, cluster: str, running: Settings, changes: Mapping[str, Any]) -> Settings:

@@ -62,7 +62,7 @@ def even_number(voters: int) -> str:
     if voters % 2:
         return ""
     survived = (voters - 1) // 2
-    return f"{voters} voters, which is no safer than {voters - 1}: in both cases, {survived} may fail"
+    return f"{voters} voters, which is no safer than {voters - 1}: both sizes tolerate {survived} failure(s)"
 
 
 def _check_durability(cluster: ClusterInventory) -> None:

@@ -184,7 +184,9 @@ class BinlogFile:
     # --- events ----------------------------------------------------------------------------------------
 
     def _event(self, offset: int) -> BinlogEvent | None:
-        """Return the event at `offset`, or None if the file ends before a complete event."""
+        """Return the event at `offset`, or None at the end of the file.
+
+        An incomplete last write also gives None. Raises BinlogError for other damage."""
         event = self._checked(offset)
         if event is None and not self._is_torn(offset):
             raise self._damaged(offset, "no valid event")

@@ -78,7 +78,9 @@ def free_applier(conn: Connection, *, timeout: float) -> list[str]:
 
 
 def free_accounts(conn: Connection, *, timeout: float) -> list[str]:
-    """Kill the sessions (usually backups) that block account changes. Return their accounts."""
+    """Kill the sessions (usually backups) that block account changes. Return their accounts.
+
+    `timeout` applies to each statement. Raises MySQLError."""
     return _end(conn, _OF_ACCOUNTS, kill, timeout)
 
 

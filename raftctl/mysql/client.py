@@ -111,7 +111,7 @@ class Connection:
             return list(cursor.fetchall())
 
     def scalar(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> Any:
-        """Return the first value of the first row, or None. See `execute` for arguments and errors."""
+        """Return the first value of the first row, or None. Arguments and errors: see `execute`."""
         with self._call(args, timeout), self._session.cursor() as cursor:
             cursor.execute(sql, _plain(args))
             row = cursor.fetchone()

@@ -28,7 +28,7 @@ class TooManyConnections(ConnectFailed):
 
 
 class UnknownServer(ConnectFailed):
-    """The server did not present the expected certificate, so raftctl did not send the password."""
+    """The server did not present the expected certificate, so raftctl sent no password."""
 
 
 class AccessDenied(MySQLError):

@@ -215,12 +215,12 @@ def use_account(conn: Connection, account: GroupAccount, *, timeout: float) -> N
 
 
 def found(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
-    """Bootstrap the group with this server as its only member.
+    """Bootstrap a new group with this server as its only member.
 
     This server must have executed or received every transaction of every member.
-    Some members may still be in the old group. The caller must first lock their accounts, both on this
-    server and on each server that joins. Otherwise an old primary could reconnect and count these servers
-    as part of the old group.
+    If members might still be in the old group, the caller must first lock their accounts. Lock them on every
+    server of the new group, including servers that join later. Otherwise the old primary could reconnect
+    and treat the new group's servers as members of the old group.
 
     A failed call may still bootstrap the group. So wait for this mysqld to exit before you bootstrap
     another server."""
@@ -306,7 +306,7 @@ def force_members(conn: Connection, addresses: Collection[str], *, timeout: floa
 
     own = conn.scalar("SELECT @@GLOBAL.group_replication_local_address", timeout=timeout)
     if own not in addresses:  # MySQL accepts such a list, and then hangs
-        raise MySQLError(f"{conn.endpoint}: the forced members {sorted(addresses)} do not include this one, {own}")
+        raise MySQLError(f"{conn.endpoint}: its own address {own} is not among the forced members {sorted(addresses)}")
     if not is_done():
         # Takes 3 seconds right after MySQL notices the lost majority. A few seconds later, it takes over a minute.
         conn.execute("SET GLOBAL group_replication_force_members = %s", (",".join(sorted(addresses)),), timeout=timeout)

@@ -1,4 +1,4 @@
-"""Start, stop and redirect the replication of one server (rules R3, R5 in ARCHITECTURE.md).
+"""Start, stop and redirect the replication of one server (rules R3 and R5).
 
 Each function verifies its result before it returns. Each statement and each wait may take `timeout` seconds."""
 

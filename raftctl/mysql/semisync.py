@@ -36,12 +36,12 @@ FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_sourc
 
 
 def become_source(conn: Connection, required_acks: int, *, spare: Collection[int], timeout: float) -> None:
-    """Make every commit wait for `required_acks` replicas. For 0, use `stop_waiting`.
+    """Make every commit wait for `required_acks` replicas (at least 1). Raises NotVerified.
 
-    A lower count can release commits that already wait. So write a lower count to the Raft log before this
-    call, and a higher count after this call (rule R6). Raises NotVerified.
-    Before it increases the count, this function kills the other sessions of `conn`'s account, except the
-    thread ids in `spare`. Otherwise a delayed SET from an old session could lower the count again."""
+    Decreasing `required_acks` can let waiting commits finish. So record a decrease in the Raft log before
+    this call. Record an increase after this call (rule R6).
+    Before an increase, this function kills the other sessions of `conn`'s account, except those in `spare`.
+    The reason: a delayed SET from an old session could undo the increase."""
     assert required_acks >= 1, required_acks
     state = conn.query(_SOURCE_STATE, timeout=timeout)[0]
     if required_acks > _waits_for(state):
@@ -63,7 +63,7 @@ def become_source(conn: Connection, required_acks: int, *, spare: Collection[int
     if state | {"in_force": 1} != wanted:
         raise NotVerified(f"{conn.endpoint}: semi-sync is {state}, wanted {wanted}")
     if state != wanted:
-        conn.wait_until("semi-sync to be active", lambda: _status(conn, "source_status") == "ON", timeout)
+        conn.wait_until("the activation of semi-sync", lambda: _status(conn, "source_status") == "ON", timeout)
 
 
 def _set_up_source(conn: Connection, required_acks: int, *, timeout: float) -> None:

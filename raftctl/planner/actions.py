@@ -62,7 +62,7 @@ class FreeWriters(Action, frozen=True):
 
 
 class EndQueries(Action, frozen=True):
-    """Kill client statements that use a table. They can prevent mysqld from becoming read-only."""
+    """Kill client statements that use a table, because they block StopWriting."""
 
 
 class ForgetSource(Action, frozen=True):
@@ -120,9 +120,9 @@ class KeepAccounts(Action, frozen=True):
 
 
 class EnableWrites(Action, frozen=True):
-    """Make mysqld writable, but only if commits will wait for `acks` acknowledgements.
+    """Check that commits will wait for `acks` acknowledgements, then make mysqld writable.
 
-    One session does both steps. Otherwise mysqld could restart after the check, with semi-sync turned off."""
+    Both steps use one connection. Otherwise mysqld could restart between them, with semi-sync turned off."""
 
     acks: int
 

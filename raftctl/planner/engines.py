@@ -42,7 +42,7 @@ class MysqldRules(Protocol):
 
 
 class EngineRules(MysqldRules, ForceRules, Protocol):
-    """The interface of a replication engine. The packages `semi_sync` and `group` implement it."""
+    """The interface of a replication engine. Packages `semi_sync` and `group` implement it."""
 
     @property
     def membership_rules(self) -> Membership: ...

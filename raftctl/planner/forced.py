@@ -202,7 +202,7 @@ def _current_report(found: SurvivorProbe) -> MemberReport | None:
 def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | None) -> bool:
     """Whether `name` is a primary that still accepts writes.
 
-    `force-members` must keep such a member as the primary, because other members may lack its latest writes.
+    If such a member is a survivor, it must stay the primary, because other members may lack its latest writes.
     Also, promoting another member would give two writable primaries for some seconds."""
     if seen is None or seen.group is None:
         return seen is not None and seen.accepts_writes and name == (state.primary or state.previous_primary)
@@ -210,9 +210,9 @@ def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | Non
 
 
 def _has_rival(state: ClusterState, probes: Mapping[str, SurvivorProbe], excluded: Iterable[str]) -> bool:
-    """Whether another `force-members` has put an excluded member in a separate cluster.
+    """Whether an earlier `force-members` has put an excluded member in a separate cluster.
 
-    Both clusters may then accept writes. So `force-members` is needed, even if this cluster has a majority."""
+    Both clusters may then accept writes. So the command must run again, even if this cluster has a majority."""
     others = [found.facts.state for m in excluded if (found := probes.get(m)) and found.facts]
     return any(other.incarnation >= state.incarnation and other.branch != state.branch for other in others)
 
@@ -233,7 +233,7 @@ def _uninitialized(answers: Iterable[MemberFacts]) -> ForceRefusal:
         text = (
             f"the Raft log has not reached {', '.join(waiting)} yet. Start the other hosts that you named in the last "
             "`force-members` command: one of them has the log. If that host is permanently lost, see "
-            "docs/majority-lost.md (A host fails while the command runs)"
+            "the paragraph 'A host fails while the command runs' in docs/majority-lost.md"
         )
     return ForceRefusal(ForceReason.NOT_INITIALIZED, text)
 
@@ -264,9 +264,7 @@ def _unfit_survivors(
 
 
 def _unsound(data: Mapping[str, SurvivorProbe], names: Iterable[str]) -> Iterable[ForceRefusal]:
-    """Explain why the members in `names` cannot become the primary.
-
-    Each has damaged data or an unfinished CLONE. With `--to`, the operator can accept only damaged data."""
+    """Explain why each member in `names` is refused: damaged data or an unfinished CLONE."""
     for name in names:
         why = f"InnoDB of {name} reports damaged data: {data[name].damage}; to use it anyway: `--to {name}`"
         if data[name].is_half_copied:
@@ -354,10 +352,10 @@ def _hears(rules: ForceRules, survivor: SurvivorProbe, member: Member) -> str:
 
 
 def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[str, GTIDSet]) -> str:
-    """Choose the new primary: a member that has all transactions in `held`.
+    """Choose the new primary. `held` maps each candidate to its GTID set.
 
-    If there is none, prefer a member with `state.required_gtids`. A member without these GTIDs has lost data
-    or is outdated. Next prefer the old primary, and then the member with the most transactions."""
+    The best candidate has every transaction that the others have. If no such candidate exists, rank them by:
+    (1) has `state.required_gtids`, so it is not known to lack data; (2) was the primary; (3) most transactions."""
     primary = state.primary or state.previous_primary
     complete = [m for m in held if all(other <= held[m] for other in held.values())]
     if complete:
@@ -386,7 +384,7 @@ def _losses(
     if target == primary and state.required_gtids <= held[target]:
         yield (
             f"{target} was the last known primary and has every write that it acknowledged. "
-            "If the lost members chose a newer primary, the writes on that primary are lost"
+            "If another member became the primary later, that member's writes are lost"
         )
     elif (
         rules.proves_all_acknowledged(state, reporters)
@@ -396,7 +394,7 @@ def _losses(
     ):
         yield f"the survivors have every write that {primary} acknowledged. Writes on any newer primary are lost"
     else:
-        yield f"the survivors may lack acknowledged writes of {primary}. These are lost; their number is unknown"
+        yield f"writes that {primary} acknowledged may be lost, and their number is unknown"
 
 
 # --- what `status` says -----------------------------------------------------------------------------

@@ -51,7 +51,7 @@ class Lease:
         return max(0.0, self._until - now)
 
     def is_over(self, now: float, *, ttl: float) -> bool:
-        """Whether the lease (the permission to write) has ended. If so, mysqld must be fenced.
+        """Whether the lease (permission to write) has ended. If so, fence a writable mysqld.
 
         Always False for `ttl` seconds after the controller starts: a lease from before may still be valid."""
         return now >= self._until and now - self._started >= ttl

@@ -225,7 +225,7 @@ class Membership:
         if name in state.locked:
             if lifted := self.admit(state, view, name):
                 return msgspec.structs.replace(lifted, by=by)
-            text = f"{name} is not allowed to replicate yet: {report.note or f'it leaves {self.circle}'}"
+            text = f"{name} is not allowed to replicate yet: {report.note or 'its MySQL account is still locked'}"
             return [Refusal(Reason.LOCKED_OUT, text, name)]
         if _follows(state, view, name):
             return []
@@ -276,7 +276,7 @@ class Membership:
         return tuple(lines)
 
     def _departure(self, name: str) -> str:
-        return f"{name} leaves {self.circle}; the other members then have every write that {name} acknowledged"
+        return f"{name} leaves {self.circle} and stops acknowledging writes. No acknowledged write is lost"
 
     def _steps_of_setting(self, state: ClusterState, wanted: SetMember) -> tuple[str, ...]:
         name, member = wanted.member, state.members[wanted.member]
@@ -427,4 +427,4 @@ def _called(role: MemberRole) -> str:
 
 def _warning(voters: int) -> str:
     failures = (voters - 1) // 2
-    return "" if voters % 2 else f" ({voters} voters are no safer than {voters - 1}: either way, {failures} may fail)"
+    return "" if voters % 2 else f" ({voters} voters tolerate {failures} failure(s), the same as {voters - 1} voters)"

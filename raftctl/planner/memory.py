@@ -147,18 +147,19 @@ class Memory:
         return plan
 
     def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
-        """Return the action that fences or kills this member's mysqld, which does not answer.
+        """Decide whether to fence or kill the local mysqld when it does not answer.
 
-        With semi-sync, fence the primary. Also fence the previous primary, unless it is a normal replica now.
-        If no member can take over, wait HANGING_SECONDS first: fencing may kill mysqld, and recovery is slow.
-        Never fence a mysqld that is starting: a long relay log can make every start slow.
+        Semi-sync: fence mysqld if it is the primary, or if it is the old primary and not yet a normal replica.
+        Fencing may kill mysqld, and recovery is slow. So if no member can take over, wait HANGING_SECONDS first.
+        Never fence mysqld while it starts, because a long relay log can make every start slow.
 
-        With Group Replication, kill mysqld so that it restarts. There are three cases:
-        - This member is the primary, and mysqld has not answered for HANGING_SECONDS.
+        Group Replication: kill mysqld, so that it restarts, in these three cases:
+        - This member is the primary, failover is automatic, and mysqld has not answered for HANGING_SECONDS.
         - This member must stay out of the group (`state.locked`).
-        - A failover is promoting another member. After one kill, allow mysqld HANGING_SECONDS to start.
-        A failover does not kill the member that it promotes: some writes may be only in that member's memory.
-        Also, in a group of two, such a kill could let the other member accept writes."""
+        - A failover is promoting another member. Wait HANGING_SECONDS before killing mysqld a second time.
+
+        A failover never kills the mysqld that it promotes, because some writes may exist only in its memory.
+        In a group of two, killing that mysqld could also let the other member accept writes."""
         hangs = known.unanswered_seconds >= HANGING_SECONDS
         if rules.needs_lease:
             is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)

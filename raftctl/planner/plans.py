@@ -33,7 +33,7 @@ class Verdict(msgspec.Struct, frozen=True):
 class LocalContext(msgspec.Struct, frozen=True):
     """What the controller knows besides the cluster state and the observation.
 
-    `confirmed`: after its last start, this controller has caught up with the log of a leader that has a majority.
+    `confirmed`: since it started, this controller has caught up with a leader. That leader had a majority.
     `lease_valid`: this member has the leader's time-limited permission to accept writes (rule R7).
     `proofs`: facts about this mysqld that the controller has already verified, such as which accounts are locked.
     `commits_stalled`: the same commits have been waiting for acknowledgements for a while. In a MySQL group: the
@@ -50,8 +50,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     `incomplete`: a CLONE into this server did not finish.
     `unverified`: a CLONE finished, but InnoDB has not checked the data yet.
     `errant`: transactions that somebody wrote here while this was a replica. The operator decides about them.
-    `disk_stalled`: the disk with mysqld's files has been full, or has completed no write, for some seconds.
-    `password_in_use`: replication uses the current password, and checks the source's certificate where possible."""
+    `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
+    `password_in_use`: the replication login is up to date. This covers the password and the certificate check."""
 
     confirmed: bool
     lease_valid: bool
@@ -77,7 +77,7 @@ class LocalPlan(msgspec.Struct, frozen=True):
     """What a controller does with its mysqld now.
 
     `note`: what the controller is doing or waiting for. `errant`: transactions that the primary lacks.
-    `needs_rebuild`: why this member needs a CLONE. It must stop acknowledging writes first (rule R6)."""
+    `needs_rebuild`: why this member needs a CLONE. The leader must first remove it from the sync set (rule R6)."""
 
     actions: tuple[Action, ...] = ()
     note: str = ""

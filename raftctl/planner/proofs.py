@@ -55,15 +55,17 @@ class Proofs(msgspec.Struct, frozen=True):
     primary_executed: GTIDSet | None = None
 
     def in_session(self, session: int) -> Proofs:
-        """Return `self` if the connection to mysqld (`session`) is the same, else an empty `Proofs`."""
+        """Return `self` if `session` is the same connection to mysqld, else empty proofs."""
         return self if session == self.session else Proofs(session=session)
 
     def in_epoch(self, epoch: int) -> Proofs:
-        """Return a copy without `primary_executed` if the primary (`epoch`) has changed."""
+        """Return a copy without `primary_executed` if there has been a change of primary."""
         return self if epoch == self.asked_epoch else replace(self, asked_epoch=epoch, primary_executed=None)
 
     def done(self, action: Action, epoch: int, answer: Answer = None) -> Proofs:
-        """Return what is known about mysqld after `action` has succeeded."""
+        """Return what is known about mysqld after `action` has succeeded.
+
+        `epoch` must be the epoch in which the action was planned, even if a newer one has begun."""
         match action:
             case StopReceiver() | StopWriting() | LeaveGroup(kill=False):
                 return replace(self, stopped_epoch=epoch)

@@ -47,7 +47,7 @@ class StalledCommits:
         return self._since is not None and now - self._since >= self._patience
 
     def acks_flushed(self, now: float) -> None:
-        """Record an attempt to release the waiting commits. Double the delay before the next.
+        """Record an attempt to release the waiting commits. Double the delay between attempts.
 
         Each attempt commits an empty transaction. If that commit hangs too, one more session waits in mysqld."""
         self.replica_connected = False

@@ -19,9 +19,9 @@ AGAIN_SECONDS = 30.0  # from the last state change to a switchover because of da
 
 
 def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> Verdict:
-    """Return the next step of a membership change or a repair, or why it waits.
+    """Return the next step of a membership change or repair, or the reasons to wait.
 
-    Repairs do not wait for a change of Raft's members (Reshape), which can fail while a voter is down."""
+    Changing Raft's members can fail while a voter is down. So repairs do not wait for that change."""
     step = rules.advance(state, view)
     if step is not None and not isinstance(step, (Reshape, list)):
         return Verdict(step)

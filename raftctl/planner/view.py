@@ -108,7 +108,7 @@ def disk_stall(report: MemberReport | None) -> str:
 
 
 def receives(state: ClusterState, report: MemberReport | None) -> bool:
-    """Whether the member receives transactions, and its mysqld and disk both work.
+    """Whether the member receives from the current primary, and its mysqld and disk work.
 
     With Group Replication, a member counts as receiving if it can reach a majority of the group."""
     observation = report.mysql.observation if report and report.mysql else None

@@ -77,17 +77,16 @@ class RaftNode:
     """One member of the Raft group. It calls these functions of its owner:
 
     - `apply` gets each committed command in log order. It runs on the event loop and must be deterministic.
-      If it raises an exception, the process ends.
       After a restart, `apply` gets the commands again, except those in the newest snapshot.
     - `take_snapshot` returns the owner's state (up to MAX_SNAPSHOT_BYTES). `load_snapshot` restores it.
       If both are given, the node compacts its log whenever the log has grown by `compact_after_bytes`.
     - `on_role_change(role, term, leader)` runs after one of these three values has changed.
-    - `on_fatal` must end the process.
-    - `on_superseded` runs if a peer has a higher `incarnation`, the cluster's generation number.
-      This node then stops taking part in Raft. `raftctl force-members` increases the number (rule R10).
+    - `on_fatal` runs if Raft, a disk write or `apply` raises an exception. It must end the process.
+    - `on_superseded` runs if a peer has a higher `incarnation`. This node then stops taking part in Raft.
 
-    At its start, a node asks each peer for its incarnation. So an excluded member stops as soon as it
-    reaches a member of the new group. It then cannot help to form the old group again."""
+    `incarnation` is a number that grows each time `raftctl force-members` replaces the group (rule R10).
+    When a node starts, it asks each peer for this number. So a node of the replaced group stops as soon as
+    it reaches a node of the new group. The stopped node cannot help to bring the replaced group back."""
 
     def __init__(
         self,

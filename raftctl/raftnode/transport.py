@@ -97,7 +97,7 @@ class PeerTransport:
     - `on_connected(peer)` and `on_disconnected(peer, reason)` strictly alternate for each peer.
     - `on_messages(peer, messages)` gets incoming messages, and `on_event(event)` gets events to log.
     - `on_superseded` runs if a peer refuses this node because this node missed a `raftctl force-members`.
-    - `settled(peer)` returns when a new connection works. `set_tls` awaits it before the next reconnect.
+    - `settled(peer)` must wait until a new connection works. `set_tls` uses it to reconnect peers one by one.
 
     `dead_after`: a connection counts as dead after this many seconds without progress.
     `uids`: the unique id of each host, including this one. A peer with the wrong id is refused."""
@@ -416,7 +416,7 @@ class PeerTransport:
             self._lost(peer, reason)
 
     def _heed(self, refused: Refused) -> None:
-        """Call `on_superseded` if the refusal shows that this node missed a `raftctl force-members`."""
+        """Call `on_superseded` if `refused` shows that this node missed a `raftctl force-members`."""
         stale = refused.by_peer and refused.reason is PeerRefusal.STALE_INCARNATION
         if stale and refused.incarnation > self._me.incarnation:
             self._on_superseded(refused.incarnation, refused.branch)

@@ -62,7 +62,7 @@ class Proposals:
             future.set_exception(ProposalLost(entry.index))
 
     def restored(self, index: int) -> None:
-        """Fail the proposals up to `index`. A snapshot replaced them, so their results are unknown."""
+        """Fail the proposals up to `index`. A snapshot covers them, so their results are unknown."""
         for covered in [i for i in self._waiting if i <= index]:
             _, future = self._waiting.pop(covered)
             if not future.done():

@@ -213,7 +213,7 @@ def _header_intact(header: bytes) -> bool:
 
 
 def _has_zero_sector(data: bytes, start: int, end: int) -> bool:
-    """Whether any disk sector has only zeros in the part that overlaps `data[start:end]`.
+    """Split `data[start:end]` at disk sector boundaries. Return True if a piece is all zeros.
 
     etcd's WAL decoder has the same test, `isTornEntry`."""
     while start < end:

@@ -170,7 +170,7 @@ class AcceptorHandshake:
         return b""
 
     def answer(self, body: bytes) -> tuple[bytes, Identity]:
-        """Check the hello of the peer that connected. Return our own hello and the peer's identity.
+        """Check the connecting peer's hello. Return our own hello and the peer's identity.
 
         Raises Refused. The caller must then send `Refused.reply` before it closes the connection."""
         hello = _decode(body, _Hello)

@@ -159,7 +159,7 @@ class PrivateApt:
                 progress(min(1.0, sum(f.stat().st_size for f in self._archives.iterdir()) / total))
                 if time.monotonic() > deadline:
                     process.kill()
-                    raise HostError(f"downloading from {self._source.name} took over {_DOWNLOAD_TIMEOUT_S:.0f} s")
+                    raise HostError(f"downloading from {self._source.name} took more than {_DOWNLOAD_TIMEOUT_S:.0f} s")
                 time.sleep(0.1)
         if process.returncode != 0:
             raise HostError(
@@ -201,7 +201,7 @@ def _run(
             stdin=subprocess.DEVNULL,
         )
     except subprocess.TimeoutExpired:
-        raise HostError(f"`{' '.join(command[:2])}` took over {timeout_s:.0f} s", hint=_NETWORK_HINT) from None
+        raise HostError(f"`{' '.join(command[:2])}` took more than {timeout_s:.0f} s", hint=_NETWORK_HINT) from None
 
 
 def _last_error(output: str) -> str:

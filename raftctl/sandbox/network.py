@@ -68,14 +68,14 @@ def cuts(members: Sequence[str], sides: Sequence[Sequence[str]], *, one_way: boo
     rest = [name for name in members if name not in named]
     if one_way:
         if len(sides) > 2:
-            raise UsageError("--one-way takes at most two sides", hint="name A and B to drop what A sends to B")
+            raise UsageError("--one-way allows at most two lists of members", hint="`A B` drops packets from A to B")
         senders, receivers = sides[0], sides[1] if len(sides) == 2 else rest
         dropped = {(a, b) for a in senders for b in receivers}
     else:
         groups = [*sides, rest]
         dropped = {(a, b) for side in groups for a in side for b in members if b not in side}
     if not dropped:
-        raise UsageError("this cuts nothing: all members are on one side", hint="leave a member out, or name two sides")
+        raise UsageError("a network partition cannot have all members on the same side", hint="name fewer members")
     return dropped
 
 
@@ -147,7 +147,7 @@ class NamespaceNetwork:
                 _ip("netns", "del", space)
 
     def drop(self, directions: Iterable[tuple[str, str]]) -> None:
-        """Drop all packets for each (sender, receiver) pair. Pairs from earlier calls stay blocked."""
+        """Drop all packets for each (sender, receiver) pair. Earlier pairs stay blocked."""
         for sender, receiver in sorted(directions):
             entry = (self.address(receiver), "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
             _ip("-n", self.namespace(sender), "neigh", "replace", *entry)
@@ -196,7 +196,7 @@ def _ip(*arguments: str) -> str:
     try:
         result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_S, check=False)
     except subprocess.TimeoutExpired:
-        raise HostError(f"`{' '.join(command)}` took over {_DEADLINE_S:.0f} s") from None
+        raise HostError(f"`{' '.join(command)}` took more than {_DEADLINE_S:.0f} s") from None
     if result.returncode != 0:
         raise HostError(
             f"`{' '.join(command)}` failed: {result.stderr.strip()}",

@@ -28,7 +28,7 @@ def bring_up(
 ) -> AnySandbox:
     """Start and bootstrap a sandbox in `directory`. An existing one keeps its data.
 
-    `timeout` limits each wait in seconds, such as the wait for a healthy cluster. Raises RaftctlError."""
+    `timeout`: seconds for each wait of the bootstrap, not for starting the servers. Raises RaftctlError."""
     with exclusive(directory):
         sandbox = open_or_plan(directory, shape)
         sandbox.write_inventory()

@@ -77,10 +77,9 @@ class ForcedWorld(MemberWorld):
         target = self.mysqlds[plan.target]
         held = [t for t in self.acknowledged if target.has(t)]
         lost = len(self.acknowledged) - len(held)
-        all_kept = any(
-            "every write that it acknowledged" in text or "all acknowledged writes" in text for text in plan.losses
-        )
-        if lost and all_kept and is_newest and self.config.acks:
+        # Look for the warning, not for the promise: then a new wording makes this check fail, instead of turning it off.
+        warned = any("their number is unknown" in text for text in plan.losses)
+        if lost and not warned and is_newest and self.config.acks:
             raise Violation("lost-write", f"{lost} writes are lost, but the reported losses are {plan.losses}")
         self.lost += lost
         self.acknowledged, self._not_yet_required = held, []

@@ -200,7 +200,7 @@ def _ownership(host: InventoryHost, found: HostFacts, secrets: Secrets) -> Itera
         yield failure(
             host.name,
             "controller",
-            f"its controller belongs to the cluster {found.config.cluster}, but this machine has different credentials",
+            f"its controller is in the cluster {found.config.cluster}, but your credentials are for another cluster",
             "copy the .raftctl directory from the machine that bootstrapped it, or remove that controller first: "
             "playbooks/uninstall.yml",
         )

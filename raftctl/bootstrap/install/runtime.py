@@ -1,7 +1,7 @@
-"""Pack raftctl with its libraries on this machine and install it on hosts.
+"""Pack raftctl with its libraries on the local machine, and install it on hosts.
 
-Hosts need no package index. A host with this machine's Python version and processor gets this machine's
-libraries. For other hosts, pip downloads them to this machine and checks the hashes in `libraries.txt`.
+Hosts need no package index. If a host has the same Python version and CPU type, it gets the local libraries.
+Otherwise pip downloads suitable libraries locally, and checks them against the hashes in `libraries.txt`.
 
     /opt/raftctl/<version>-<id>/lib/      raftctl and its libraries
     /opt/raftctl/<version>-<id>/raftctl   the program

@@ -99,9 +99,9 @@ class Leader:
         return report.member == (state.primary or state.previous_primary)
 
     def attend(self) -> float:
-        """Record that this process is running, and return the time.
+        """Record the current time and return it. Call this regularly.
 
-        While this process is paused, it receives no reports. That must not make other members look dead."""
+        After a long gap between calls, missing reports prove nothing: this process itself was paused."""
         now = self._clock()
         self.book.attend(now, gap_max=self.settings.silence_deadline / 2)
         return now

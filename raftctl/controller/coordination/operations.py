@@ -33,7 +33,7 @@ def refused(refusals: list[Refusal]) -> OperationResult:
 
 
 def no_quorum(text: str) -> OperationResult:
-    hint = "see `raftctl status` for who is missing"
+    hint = "run `raftctl status` to see which members are missing"
     return OperationResult(applied=False, reason=NO_QUORUM, text=text, hint=hint)
 
 

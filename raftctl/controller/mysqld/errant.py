@@ -32,7 +32,7 @@ _FIX: Final = (
 
 @dataclasses.dataclass(kw_only=True)
 class ErrantWatch:
-    """Regularly looks for errant transactions: this replica has them, but the primary does not.
+    """Regularly looks for errant transactions, which this replica has and the primary lacks.
 
     Their GTIDs (`known`) are saved to disk. Otherwise a restarted controller could mistake them for
     unacknowledged writes, and delete them by rebuilding the replica."""

@@ -1,4 +1,4 @@
-"""Record the time of a new primary's first write in `raftctl history`. The outage ends then."""
+"""Record a new primary's first write in `raftctl history`. The outage ends then."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ _CALL_SECONDS: Final = 2.0
 
 
 async def record_first_write(context: MysqldContext, seen: MySQLObservation, epoch: int) -> None:
-    """Wait for the first commit, and record it. `seen` is the server's state before it became writable."""
+    """Wait for the first commit, and record it.
+
+    `seen` is the server's state before it became writable."""
     first, until = seen.holds.next_of(seen.server_uuid), context.clock() + WAIT_SECONDS
     dial = partial(connect, replace(context.endpoint, program=WATCHER), connect_timeout=_CALL_SECONDS)
     with contextlib.suppress(MySQLError), await asyncio.to_thread(dial, timeout=_CALL_SECONDS) as conn:

@@ -70,9 +70,9 @@ class Rebuilding:
         self._mark = mark
 
     def begin(self, *, donor: str, why: str, now: float) -> None:
-        """Record that a CLONE is being prepared. mysqld's data are not changed yet. Raises OSError.
+        """Record that a CLONE is being prepared. mysqld's data are not changed yet.
 
-        If the previous CLONE has not been verified yet, treat it as failed."""
+        If the previous CLONE has not been verified yet, treat it as failed. Raises OSError."""
         self.donor, self.why, self.began = donor, why, now
         if self.is_marked:
             self._save(Mark(donor))

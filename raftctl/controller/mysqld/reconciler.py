@@ -56,7 +56,7 @@ class MysqldReconciler:
     """Keeps this host's mysqld in the state that the cluster decided. Runs on the event loop.
 
     It calls `show` to publish mysqld's certificate, and `on_change` to send a status report at once.
-    `returns`: True if `raftctl force-members` was used. The cluster is then not new, even with an empty log."""
+    Pass `returns=True` after `raftctl force-members`, so that an empty Raft log is not mistaken for a new cluster."""
 
     def __init__(
         self,
@@ -168,7 +168,7 @@ class MysqldReconciler:
         return rules_for(self._log.state.engine)
 
     async def holdings(self, member: str, for_clone: bool) -> GTIDSet:
-        """Return this mysqld's transactions to `member`, for comparison. Raises MySQLError.
+        """Return this mysqld's GTID set, which `member` compares with its own. Raises MySQLError.
 
         If `for_clone` is set, refuse until mysqld has applied all received transactions."""
         async with self._holdings_lock:  # so the reconciler's own probe waits for one of these at most
@@ -353,13 +353,15 @@ class MysqldReconciler:
     # --- fencing ---------------------------------------------------------------------------------------
 
     async def fence_now(self, why: str) -> None:
-        """Fence mysqld. Retry after a failure, unless mysqld is known to be read-only or down."""
+        """Fence mysqld, unless it is known to be read-only or down. Retry after a failure."""
         while self.may_be_writable and self._last.state is not MySQLState.DOWN:
             if await self._fencer.fence(why):
                 return
 
     async def watch_lease(self) -> None:
-        """Fence mysqld when its lease expires (rule R7). Other work cannot delay this separate task."""
+        """Fence mysqld when its lease expires (rule R7).
+
+        This is a separate task, so it never waits for a probe or an action."""
         while True:
             state, now = self._log.state, self._context.clock()
             needs_no_lease = not self._rules.needs_lease or (state.phase is Phase.UNINITIALIZED and not self.returns)
@@ -404,9 +406,9 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[str, str] | None:
         case do.CheckAccounts() if names:
             kind, why = "accounts-missing", f"{names}: created again"
         case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() if names:
-            kind, why = "sessions-ended", f"of {names}: they blocked a change of primary or of acknowledging replicas"
+            kind, why = "sessions-ended", f"sessions of {names} blocked a change of the primary or the sync set"
         case do.EndQueries() if names:
-            kind, why = "queries-ended", f"of {names}: they blocked a change of primary or of acknowledging replicas"
+            kind, why = "queries-ended", f"queries of {names} blocked a change of the primary or the sync set"
         case _:
             return None
     logger.warning("%s: %s", kind, why)

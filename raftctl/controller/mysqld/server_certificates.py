@@ -34,7 +34,7 @@ _CALL_SECONDS: Final = 2.0
 
 
 class AuthorityFiles:
-    """Writes the CA files that this mysqld needs to verify the other MySQL servers. Thread-safe.
+    """Writes the CA files that this mysqld needs to verify the other mysqlds. Thread-safe.
 
     The callback `own` returns the paths of this mysqld's files, or None if they are unknown."""
 
@@ -119,7 +119,7 @@ def trust(config_path: Path, member: str, certificate: ServerCertificate) -> str
 
 
 class CertificateWatch:
-    """Reports this mysqld's certificate, and writes the CA files that verify the other mysqlds."""
+    """Reports this mysqld's certificate. Writes the CA files that verify the other mysqlds."""
 
     def __init__(
         self,

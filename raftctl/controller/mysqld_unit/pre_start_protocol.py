@@ -40,7 +40,7 @@ class MayCut(msgspec.Struct, frozen=True, tag="may-cut"):
 
 
 class AddHistory(msgspec.Struct, frozen=True, tag="add-history"):
-    """Ask the controller to add an entry to the cluster's history. The sender ignores the reply."""
+    """Asks the controller to add an entry to the history. The sender ignores the reply."""
 
     kind: str
     why: str
@@ -48,7 +48,9 @@ class AddHistory(msgspec.Struct, frozen=True, tag="add-history"):
 
 
 class Compared(msgspec.Struct, frozen=True, tag="compared"):
-    """Tells the pre-start check to keep only the primary's transactions (`held`)."""
+    """Tells the pre-start check to keep only the transactions in `held`.
+
+    `held`: the primary's transactions, and those that the cluster must keep."""
 
     primary: str
     epoch: int

@@ -1,4 +1,4 @@
-"""Tell the check that runs before mysqld starts whether mysqld may start (safety rule R9)."""
+"""Decide whether mysqld may start (rule R9). A check asks this server before each start."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ NO_QUORUM: Final = Wait("a majority of the controllers must first confirm which 
 
 @dataclasses.dataclass
 class _StartAttempt:
-    """One start of mysqld.
+    """One attempt to start mysqld.
 
-    `confirmed_at`: when a majority of the controllers first confirmed who is primary. The wait starts at that time."""
+    `confirmed_at`: when a majority of the controllers first confirmed the cluster state during this attempt."""
 
     confirmed_at: float | None = None
 

@@ -122,7 +122,8 @@ class _PlannedStop:
     def _replicates(self) -> bool:
         """Whether the applier runs. Always True if mysqld is down or uses Group Replication.
 
-        If replication starts during a shutdown, mysqld 9.7.4 can hang for minutes. So wait for True first."""
+        Wait for the applier before you stop mysqld. MySQL 9.7.4 can hang for minutes if replication starts
+        during the shutdown."""
         if rules_for(self._config.engine).is_mysql_group:
             return True
         try:
@@ -135,8 +136,8 @@ class _PlannedStop:
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.
 
-        Do nothing if mysqld is down or is a read-only replica. With Group Replication, try to leave the group.
-        Otherwise fence and kill mysqld. Kill even a read-only primary: the controller could make it writable."""
+        Do nothing if mysqld is down or is a read-only replica. Fence and kill any other mysqld, unless it can
+        leave its MySQL group. This includes a read-only primary, because the controller could make it writable."""
         if (self._is_closed() and not self._is_primary) or self._leave_group():
             return None
         why = "a planned stop, and no member could take over"
@@ -151,8 +152,8 @@ class _PlannedStop:
         """Try to leave the MySQL group. Return True if mysqld has left and accepts no writes.
 
         Leaving is better than a kill: the group notices a kill late, and a group of two loses its majority.
-        mysqld stays if the cluster state lists no other group member, or the primary is changing. A member that
-        raftctl does not list yet could otherwise take over. If its writes were lost, raftctl would not notice."""
+        Do not leave during a change of primary, or if the sync set has no other member. A member outside the
+        sync set could then become the primary, and raftctl would not notice a loss of that member's writes."""
         state = self._state
         alone = state is not None and (state.phase is not Phase.STEADY or len(state.sync_set) < 2)
         if alone or not rules_for(self._config.engine).is_mysql_group:

@@ -49,7 +49,7 @@ class MySQLConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 class ServicesConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The service manager: systemd, or in a test cluster a supervisor that listens on `socket`."""
+    """The service manager: systemd, or a test cluster's supervisor that listens on `socket`."""
 
     kind: Literal["supervisor", "systemd"]
     socket: str = ""

@@ -40,7 +40,7 @@ class LogOwner(msgspec.Struct, frozen=True):
 
 
 def current(directory: Path) -> int:
-    """Return the number that identifies the current Raft log. Raises CorruptLogError, OSError."""
+    """Return the number of the current Raft log. Raises CorruptLogError, OSError."""
     return read(directory).incarnation
 
 
@@ -88,8 +88,8 @@ def require_log(directory: Path, owner: LogOwner) -> None:
     if _owner(directory) == owner and not log.exists():
         raise CorruptLogError(
             f"{log} is missing. This file records the host's votes and the decisions that the host acknowledged",
-            hint="if the file was moved, move it back. Never restore an older copy. Or replace the host: "
-            "`raftctl member remove NAME`, then `raftctl member add NAME`",
+            hint="if the file was moved, move it back. Otherwise, replace the host: `raftctl member remove NAME`, "
+            "then `raftctl member add NAME`. Never restore an older copy of the file",
         )
 
 

@@ -1,7 +1,7 @@
 """Write log lines to stderr without ever blocking.
 
-The controller must renew leases and fence mysqld even if journald or a disk hangs.
-Line breaks are escaped, so nobody can forge a line. Lines that any client can cause have a rate limit.
+The controller must renew leases and fence mysqld even if journald or a disk hangs. Line breaks are escaped,
+so nobody can forge a line. Only the logger STRANGERS (clients without a certificate) has a rate limit.
 Import only the standard library here, because the watchdog uses this module."""
 
 from __future__ import annotations

@@ -18,8 +18,8 @@ FILE: Final = "rebuilding"
 class Mark(msgspec.Struct, frozen=True):
     """The record of an incomplete CLONE from `donor`.
 
-    `before`: start time of the previous CLONE, or "" for a first CLONE. It is None until the new statement is sent.
-    `starts`: how often mysqld has started since that statement. More than one start means that the CLONE has failed."""
+    `before`: when the previous CLONE began, or "" if there was none. None until the CLONE statement is sent.
+    `starts`: how often mysqld has started since that statement. More than one start means that the CLONE failed."""
 
     donor: str
     before: str | None = None

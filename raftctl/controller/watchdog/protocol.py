@@ -24,11 +24,12 @@ T = TypeVar("T")
 class Renewal:
     """The controller's message to the watchdog: do not fence mysqld before `sent` + `seconds`.
 
-    `sent`: a time from `controller.shared.clock`. `writable`: mysqld may be accepting writes.
-    `ttl`: the full length of a lease, the time-limited permission to accept writes. It is 0.0 if no lease
-        is needed: before the cluster exists, and in a MySQL group.
+    `sent`: a time from `controller.shared.clock`.
+    `ttl`: the full length of a lease, the time-limited permission to accept writes.
+        The value is 0.0 in a MySQL group and before the cluster exists, because no lease is needed.
+    `writable`: True if mysqld might accept writes now.
     `seconds`: the remaining lease time if `writable` is True, else the full length of a lease.
-    `leaving`: the controller stops on purpose and must not be restarted."""
+    `leaving`: True if the controller is shutting down on purpose. The watchdog must not restart it."""
 
     pid: int
     sent: float

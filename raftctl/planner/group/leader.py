@@ -265,8 +265,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
 def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
     """Whether the failover of a two-member group is stuck and should start again.
 
-    It is stuck if, after FOUNDING_SECONDS, `state.target` is the only member still in the old group.
-    One cause is a mysqld that hangs in CREATE USER. A mysqld that is down does not count, because it will restart."""
+    It is stuck if the leader has waited FOUNDING_SECONDS, and only `state.target` is still in the old group.
+    For example, its mysqld may hang in CREATE USER. Returns False if that mysqld is down, because it will restart."""
     report = view.report(state, state.target)
     runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]

@@ -41,7 +41,7 @@ def admit(state: ClusterState, view: ClusterView, name: str) -> Admit | None:
 
 
 def rebuild_for_purged(state: ClusterState, view: ClusterView) -> BeginRebuild | None:
-    """Rebuild a member that waits to join, if no donor still has the binary logs that it needs.
+    """Rebuild a member that waits to join, if no donor has the binary logs it needs.
 
     Otherwise MySQL would run CLONE by itself during the join. raftctl could not show the progress or check the copy."""
     sources = [

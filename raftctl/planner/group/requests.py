@@ -1,4 +1,4 @@
-"""Accept or refuse switchover and failover requests with Group Replication."""
+"""Group Replication: accept or refuse requests for a switchover or a failover."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def request_failover(
     if refusal := not_now(state):
         return [refusal]
     if target:
-        text = "omit --to: raftctl itself chooses a member that has all transactions to restart the group"
+        text = "omit --to: raftctl itself chooses which member restarts the group. That member needs all transactions"
         return [Refusal(Reason.NO_TARGET, text, target)]
     groups = group_views(state, view)
     if any(group.has_majority for group in groups.values()):

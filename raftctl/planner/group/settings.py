@@ -34,7 +34,7 @@ def online_settings(state: ClusterState, me: str) -> dict[str, str]:
 
 
 def _verification(state: ClusterState) -> dict[str, str]:
-    """Return the TLS settings. Verify certificates only if all of them can be verified."""
+    """Return the TLS settings. Verification is on only if all certificates are verifiable."""
     known = [state.certificates[name] for name in state.data_members if name in state.certificates]
     if len(known) < len(state.data_members):
         return {}

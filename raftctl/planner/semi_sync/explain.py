@@ -78,7 +78,7 @@ def _primary_lost(state: ClusterState, view: ClusterView, before: tuple[str, ...
     member = state.primary
     began = consider_failover(state, view)
     if not isinstance(began, BeginFailover):
-        refusal = began or Refusal(Reason.NO_TARGET, "the leader would not detect this failure", member)
+        refusal = began or Refusal(Reason.NO_TARGET, "raftctl would not detect this failure", member)
         hypothetical = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
         _, candidates = _promotion(state, view, hypothetical)
         line = f"no automatic failover: {refusal.text}"
@@ -139,9 +139,8 @@ def _candidates(state: ClusterState, view: ClusterView) -> list[Candidate]:
 
 def _outside(state: ClusterState, view: ClusterView, member: str) -> Refusal:
     if member not in state.sync_set:
-        return Refusal(
-            Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set, so it may lack acknowledged writes", member
-        )
+        text = f"{member} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
+        return Refusal(Reason.NOT_IN_SYNC_SET, text, member)
     return view.why_not_up(state, member)
 
 

@@ -75,8 +75,8 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas that cannot log in to the primary because of `max_connections`.
 
     This is a deadlock: commits wait for these replicas, and each waiting commit keeps its connection.
-    Return [] if automatic failover is off or impossible, and `durability_policy` is `available`.
-    With that setting, commits stop waiting for these replicas, so the deadlock ends without a failover."""
+    A failover ends the deadlock. If no automatic failover can run, the policy `available` ends it instead:
+    commits stop waiting for these replicas. In that case, return []."""
     channels = {m: _channel_from(state, view, m, source=member) for m in state.sync_set if m != member}
     refused = [m for m, channel in channels.items() if channel and channel.finds_no_connection]
     lasts = min([view.waited_seconds, *(view.members[m].receiving_age for m in refused)]) >= GRACE_SECONDS
@@ -87,14 +87,14 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
 
 
 def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether the primary `member` is certainly gone, even before a timeout shows it.
+    """Whether the primary `member` is certainly unreachable, so no timeout is needed.
 
-    Two things must be true:
-    - The primary's controller has closed its connections. This alone may only be a controller restart.
-    - Enough replicas lost the primary's mysqld at the same time, and have failed to reconnect since.
+    Both must be true, because a controller restart also causes the first:
+    - The primary's controller has closed its connection to the Raft leader.
+    - At the same time, enough replicas lost their connection to the primary. They have not reconnected.
 
-    Return False if the leader's own process was frozen a short time ago. If the leader's whole machine
-    freezes, its connections close too. Closed connections then prove nothing about the primary."""
+    Return False if the leader itself was recently frozen. A freeze of the leader's machine also closes
+    connections, even if the primary is healthy."""
     away = view.members[member].hung_up_seconds
     if away is None or away < HUNG_UP_SECONDS or view.listening_seconds < state.settings.silence_deadline:
         return False
@@ -182,10 +182,10 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
 def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
     """Return the reason to delay a failover, or None if the failover may start now.
 
-    - If the primary's mysqld is dead, wait only if a restart is probably quicker than a failover.
-    - Do not wait if the primary has lost transactions, or if no replica gets the primary's heartbeats.
-    - Otherwise the primary might be healthy. If its host is silent, wait until its permission to write
-      expires. If the last failover had the same cause, wait for `failover.cooldown`."""
+    - The primary's mysqld is dead: wait only if a restart is probably quicker than a failover.
+    - The primary has lost transactions, or no replica gets its heartbeats: do not wait.
+    - Replicas still get heartbeats: if the primary's controller sends no reports, wait until its permission
+      to write expires. If the last failover had the same cause, also wait for `failover.cooldown`."""
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
     witnesses = hearing(state, view)
@@ -227,7 +227,7 @@ def _is_far_behind(report: MemberReport) -> bool:
 
 
 def hearing(state: ClusterState, view: ClusterView) -> list[str]:
-    """Return the semi-sync replicas that recently received data or a heartbeat from the primary."""
+    """Return the sync set's replicas that recently got the primary's data or heartbeat."""
     replicas = [m for m in state.sync_set if m != state.primary and _speaks(state, view, m)]
     channels = {m: _channel_from(state, view, m, source=state.primary) for m in replicas}
     return [m for m, channel in channels.items() if channel and channel.hears(state.settings.deaf_seconds)]
@@ -279,7 +279,7 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
 
 
 def _cannot_apply(report: MemberReport) -> bool:
-    """Whether the member's applier has stopped with an error that a retry cannot fix."""
+    """Whether the applier has work left, but stopped with an error that no retry can fix."""
     seen = report.observation
     return bool(seen and seen.channel and seen.channel.applier_error_code in DIVERGED) and _is_far_behind(report)
 
@@ -288,10 +288,10 @@ def _cannot_apply(report: MemberReport) -> bool:
 
 
 def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
-    """Return the command that promotes a member, or why the failover still waits.
+    """Return the command that promotes a member, or the reasons why the failover must wait.
 
-    A member counts only if it has reported that it is fenced for this failover: it accepts no writes and receives no
-    transactions. Even an old report is valid: the member stays fenced until a promotion, and its data stays on disk."""
+    Consider only members that report being fenced for this failover: they accept no writes and receive no transactions.
+    Even an old report is valid: the member stays fenced until a promotion, and its data stays on disk."""
     assert state.phase is Phase.FAILOVER
     fenced = {
         m: view.members[m].report
@@ -340,7 +340,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     """Return the command that promotes `target`, which must have every acknowledged write.
 
     `pool` has the candidates' reports. A candidate that is not ahead of `target` may acknowledge new writes.
-    Other data members' replication accounts are locked. Every later primary must have the target's GTIDs."""
+    The command blocks replication for all remaining data members. Every later primary must have the target's GTIDs."""
     certificate = pool[target].holds
     sync_set = tuple(m for m, report in pool.items() if report.holds <= certificate)
     others = ", ".join(m for m in pool if m != target)
@@ -418,7 +418,7 @@ def _ineligible(
     if view.up(state, member) is None:
         return Refusal(Reason.NOT_REPORTING, f"{member} does not answer any more", member)
     if _cannot_apply(report):
-        return Refusal(Reason.APPLIER_STOPPED, f"the SQL thread of {member} has stopped: let it skip the error", member)
+        return Refusal(Reason.APPLIER_STOPPED, f"the SQL thread of {member} has stopped: skip the error there", member)
     return None
 
 

@@ -1,7 +1,7 @@
 """Decide what a controller does with its own mysqld (semi-sync).
 
-Three actions run immediately: stop receiving, become read-only, and fence.
-Three others wait for `context.confirmed`: become writable, start receiving, and acknowledge writes.
+Actions that restrict mysqld run immediately: for example, stop receiving, become read-only, or fence.
+Actions that allow more wait for `context.confirmed`: become writable, start receiving, acknowledge writes.
 This flag is set when a majority has confirmed that this controller's state is up to date.
 Without the wait, a restarted controller could use an old state and reconnect mysqld to an old primary.
 That is unsafe, because a failover may rely on this replica to stay disconnected (rule R3)."""
@@ -90,10 +90,10 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
 
 
 def _too_many_locked_out(state: ClusterState) -> bool:
-    """Whether too few replicas can acknowledge, because accounts are locked (policy `strict`).
+    """Whether locked accounts leave too few replicas to acknowledge commits (policy `strict`).
 
-    The caller then ends any waiting commits with an error. Otherwise raftctl could not rebuild a locked replica.
-    A rebuild is unsafe while commits wait: the replica may have sent an acknowledgement just before the lock."""
+    A replica may have sent an acknowledgement just before its account was locked. So it is unsafe to rebuild
+    that replica while commits wait. To allow the rebuild, the caller ends the waiting commits with an error."""
     able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
     strict = state.settings.durability_policy == "strict"
     return strict and bool(set(state.locked) & set(state.sync_set)) and len(able) < state.source_acks
@@ -111,9 +111,10 @@ def _may_open(state: ClusterState, seen: MySQLObservation) -> bool:
 
 
 def _end_replication(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
-    """Plan the new primary's steps: stop the receiver, apply the relay log. None if done.
+    """Plan how the new primary stops its receiver thread and applies its relay log.
 
-    Both steps must finish before the first write (rule R4). Actions that the caller appends run after them.
+    Both steps must finish before the first write (rule R4). Return None if nothing is left to do.
+    The caller may append actions: they run only after the relay log is applied.
     After a switchover, the plan does not stop the receiver, because that is slow. This is safe: the
     previous primary is read-only and has no commit in progress."""
     channel = seen.channel
@@ -174,9 +175,10 @@ def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[Action, ...]:
 
 
 def keep_next_start(seen: MySQLObservation) -> tuple[Action, ...]:
-    """Remove SET PERSIST values that would be wrong after the next start of mysqld.
+    """Plan to remove SET PERSIST values that would be wrong after mysqld restarts.
 
-    Put this action last in a plan. It can fail if an older raftctl version created the MySQL account."""
+    Put this action last in a plan, so that its failure does not block other actions.
+    It can fail because older raftctl versions did not grant raftctl's admin account the needed privilege."""
     if not seen.persisted_settings:
         return ()
     found = tuple(f"{name} was persisted" for name in seen.persisted_settings)
@@ -213,10 +215,10 @@ def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: L
 
 
 def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
-    """Write an empty transaction if commits are stuck or a replica has just connected.
+    """Commit an empty transaction if commits wait although enough replicas are connected.
 
-    MySQL can ignore a new replica's acknowledgements for up to a second, which delays writes after a failover.
-    An acknowledgement from another replica ends this delay. The empty transaction causes that acknowledgement."""
+    MySQL can ignore a new replica's acknowledgements for up to a second, which delays writes after a
+    failover. The empty transaction makes another replica send an acknowledgement, and that ends the delay."""
     able = seen.writable and seen.semi_sync.clients >= state.source_acks
     return (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
 
@@ -247,7 +249,7 @@ def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: L
 
 
 def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int:
-    """Return `state.epoch` if this member may report that it has stopped writing and receiving.
+    """Return `state.epoch` if this member may report that it stopped writing and receiving.
 
     Return 0 otherwise. The observation `seen` must be taken after StopReceiver or StopWriting has finished."""
     if state.primary or context.proofs.stopped_epoch != state.epoch:
@@ -342,8 +344,8 @@ def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> b
     """Whether this server was reinstalled, reset, or restored from older data.
 
     The cluster records GTIDs that the server must have. This function checks whether they are missing.
-    The cleanup after a crash causes no false alarm, because it keeps those GTIDs (rule R9).
-    A rebuild does no harm either: raftctl first stops relying on this server to acknowledge writes."""
+    After a crash, raftctl removes unacknowledged transactions, but never these GTIDs (rule R9).
+    A rebuild deletes all data, but raftctl first stops relying on this server to acknowledge writes."""
     if not state.primary and state.previous_primary == me:
         return not state.required_gtids <= seen.holds
     return state.lost_data(me, seen.holds) or _was_reset(state, seen)
@@ -352,9 +354,9 @@ def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> b
 def _was_reset(state: ClusterState, seen: MySQLObservation) -> bool:
     """Whether somebody ran `RESET BINARY LOGS AND GTIDS` on this replica.
 
-    A reset removes the old transactions from gtid_executed, which can leave a gap. But a gap in the middle
-    may also come from parallel replication before raftctl was installed. The applier fills such gaps.
-    So a gap in the middle means a reset only if the applier runs but works on none of the gaps."""
+    A reset empties gtid_executed, so later transactions can leave a gap. A gap at the start means a reset.
+    A gap like 6-8 in `1-5:9-12` may instead come from parallel replication before raftctl was installed.
+    The applier would fill that gap. So it means a reset only if a running applier is not filling any gap."""
     executed, needed = seen.gtid_executed, state.required_gtids
     if needed and not needed & executed:
         return True
@@ -463,9 +465,9 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
 
 
 def _why_never_served(state: ClusterState, me: str, channel: Channel) -> str:
-    """Return why this replica can never replicate from the primary, "" if it can.
+    """Return why this replica can never replicate from the primary, or "" if it can.
 
-    Check the text of the replication error too. MySQL uses the same error code for temporary problems."""
+    The error code alone is not enough, because MySQL uses the same code for temporary problems."""
     if channel.receiver_error_code in READING_ERRORS:
         if "purged" in channel.receiver_error:
             return f"{state.primary} has purged binary logs that {me} needs"

@@ -1,6 +1,6 @@
 """Detect whether the primary has lost committed transactions.
 
-A power failure can cause this if the disk confirms writes too early. So can a restore of older data.
+One cause is a power failure, if the disk confirms writes too early. Another is a restore of older data.
 Some acknowledged writes may then exist only on replicas. So never rebuild a replica from such a primary,
 and do not assume that this primary has every acknowledged write."""
 

@@ -23,7 +23,7 @@ def _may_retire(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 
 def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
-    """Refuse to remove a member that writes need for acknowledgements (policy `strict` only)."""
+    """With the policy `strict`, refuse a removal if too few replicas remain to acknowledge."""
     if name not in state.data_members or name in state.joining or not _is_strict(state):
         return None
     after = msgspec.structs.replace(state, leaving=name)
@@ -35,14 +35,14 @@ def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) ->
 
 
 def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
-    """Refuse to rebuild a member that writes need for acknowledgements (policy `strict` only)."""
+    """With the policy `strict`, refuse a rebuild if too few other replicas can acknowledge."""
     if name in state.sync_set and len(able_without(state, view, name)) < state.required_acks and _is_strict(state):
         return _would_lose_durability(state, name, state.required_acks)
     return None
 
 
 def held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
-    """Return a refusal for each leaving replica that is still needed to acknowledge writes."""
+    """Return a refusal for each replica that should stop acknowledging, but that writes need."""
     going = (m for m in state.sync_set if is_to_go(state, m) and m not in (state.primary, *state.locked))
     return [
         _would_lose_durability(state, m, state.required_acks)

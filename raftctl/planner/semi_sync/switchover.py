@@ -66,14 +66,14 @@ def request_failover(
 ) -> BeginFailover | list[Refusal]:
     """Begin the failover that an operator requests, or say why not.
 
-    The safety checks are the same as for an automatic failover. The request also works while automatic
-    failover is paused or turned off (`failover.automatic: false`)."""
+    The checks against data loss are the same as for an automatic failover. The request skips delays such as
+    `failover.cooldown`. It also works while automatic failover is paused or turned off."""
     if refusal := not_now(state):
         return [refusal]
     if target and (refusal := unknown_target(state, target)):
         return [refusal]
     if target and target not in state.sync_set:
-        text = f"{target} is not in the sync set, so it may lack acknowledged writes"
+        text = f"{target} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return [Refusal(Reason.NOT_IN_SYNC_SET, text, target)]
     diagnosis = diagnose(state, view, state.primary)
     if diagnosis is None and _serves(state, view):
@@ -132,8 +132,8 @@ def _not_following(report: MemberReport) -> Refusal | None:
 def prepare_switchover(state: ClusterState, view: ClusterView) -> StopWrites | AbortSwitchover | list[Refusal]:
     """Decide whether a switchover stops writes now, waits, or aborts.
 
-    The replicas in `state.early` move to the future primary before writes stop. Wait up to PREPARE_SECONDS
-    for them. Abort if the future primary is unsuitable."""
+    Before writes stop, the replicas in `state.early` should replicate from the future primary.
+    Wait up to PREPARE_SECONDS until they do. Abort if the future primary is unsuitable."""
     assert state.phase is Phase.PREPARING
     if refusal := unfit(state, view, state.target):
         return AbortSwitchover(based_on=state.version, why=refusal.text)

@@ -25,9 +25,9 @@ GONE_SECONDS = 120.0  # a host that lost power has started again by then
 
 
 def maintain(state: ClusterState, view: ClusterView) -> Change | None:
-    """Return the next change to which replicas acknowledge writes, or how many must.
+    """Return the next change to the semi-sync setup, or None if none is needed now.
 
-    Return None if no change is needed now."""
+    The setup says which replicas may acknowledge writes, and how many acknowledgements a write needs."""
     change: Change | None
     for member in state.data_members:
         if member == state.primary:
@@ -86,7 +86,7 @@ def _let_go(state: ClusterState, view: ClusterView, member: str) -> Lockout | No
 
 
 def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
-    """Decide whether to lock the account of a replica that no longer receives from the primary.
+    """Decide whether to lock the account of a replica that stopped receiving transactions.
 
     While this replica is allowed to acknowledge writes, a failover might have to wait for it."""
     seen = view.members.get(member)
@@ -103,10 +103,10 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
 
 
 def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether the replica `member` sends no reports, but probably still acknowledges writes.
+    """Whether a replica that seems to be down probably still acknowledges writes.
 
-    True if writes need this replica, the primary lists enough connected replicas, and no commit hangs.
-    The list alone is not reliable: a replica that has lost power can stay on the list for 16 minutes."""
+    All must be true: writes need this replica; the primary counts enough semi-sync replicas; no commit hangs.
+    The count alone is not reliable. The primary can still count a replica 16 minutes after it lost power."""
     primary = view.members.get(state.primary)
     source = _observation(primary.report if primary else None)
     before = _observation(primary.earlier if primary else None)
@@ -136,10 +136,10 @@ def members_to_rebuild(state: ClusterState, view: ClusterView) -> list[str]:
 
 
 def _is_gone(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether commits wait for a member that has been away for at least GONE_SECONDS.
+    """Whether commits are blocked and `member` has been down for GONE_SECONDS or more.
 
-    A shorter absence may be just a reboot. A member that the leader cannot reach may still be replicating.
-    So the result is True only if the primary reports too few connected replicas.
+    The delay leaves time for a reboot. An unreachable member may still be replicating, so the primary
+    must also report too few connected replicas.
     That report can be late: MySQL may list a dead replica as connected for 16 minutes."""
     seen, source = view.members.get(member), _observation(view.report(state, state.primary))
     away = min(seen.receiving_age if seen else float("inf"), view.listening_seconds)
@@ -196,11 +196,11 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
 def _leave_short(
     state: ClusterState, report: MemberReport, leavers: tuple[str, ...], *, helped: list[str]
 ) -> ShrinkSyncSet | None:
-    """Remove the replicas `leavers`, even though writes must then wait (policy `strict`).
+    """Stop relying on `leavers`, even though writes must then wait (policy `strict`).
 
     The accounts of `leavers` are locked, and the other replicas are too few to acknowledge a write.
     So the primary's gtid_executed has all acknowledged writes. Every later primary must have these GTIDs.
-    Return None during a commit: that write may be acknowledged before it appears in gtid_executed."""
+    Return None during a commit. That commit may be acknowledged already, but it may also be lost in a crash."""
     source = _observation(report)
     if source is None or report.source_acks != state.source_acks or source.gtid_owned:
         return None
@@ -218,7 +218,7 @@ def _leave_short(
 def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list[str]:
     """Return the `members` that have all of the primary's older transactions on disk.
 
-    "Older" means written before the primary was configured for `state`. Newer ones follow `state`'s rules."""
+    A transaction is older if it was written before the primary applied the current replication settings."""
     seen = view.members[state.primary]
     source = _observation(seen.first or seen.report)
     if source is None:
@@ -232,9 +232,10 @@ def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list
 def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     """Return the next step towards the configured number of acknowledgements per commit.
 
-    `source_acks`: how many replicas a commit must wait for. `required_acks`: how many replicas a failover
-    expects to have each write. So `required_acks` must never exceed `source_acks`. One step can lower both.
-    Raising starts with `source_acks`. `required_acks` follows when enough replicas have every earlier write."""
+    A commit waits for `source_acks` replicas. A failover expects each write on `required_acks` replicas.
+    So `required_acks` must never exceed `source_acks`. A decrease goes into the Raft log before the primary
+    applies it. An increase raises `source_acks` first, and `required_acks` only when that many replicas
+    have every earlier write."""
     k, waits = state.required_acks, state.source_acks
     wanted = wanted_acks(state, state.sync_set)
     replicas = _unlocked_replicas(state)

@@ -294,7 +294,7 @@ def test_a_cluster_that_lost_only_its_configurations_keeps_its_log(running: Sand
 def test_other_credentials_cannot_take_the_hosts_over(running: Sandbox) -> None:
     credentials = cluster_of(running).credentials
     kept = credentials.rename(credentials.with_name("kept"))
-    with pytest.raises(PreflightError, match="but this machine has different credentials"):
+    with pytest.raises(PreflightError, match="but your credentials are for another cluster"):
         run(running)
     shutil.rmtree(credentials)
     kept.rename(credentials)

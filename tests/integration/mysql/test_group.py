@@ -140,7 +140,7 @@ def test_the_survivor_of_two_goes_on_alone(mysqld_factory: MySQLFactory, writers
     with db1.admin() as admin:
         assert read_view(admin).is_primary
         assert not commit.done()
-        with pytest.raises(MySQLError, match="do not include this one"):
+        with pytest.raises(MySQLError, match="is not among the forced members"):
             force_members(admin, [group_address(db2)], timeout=DEADLINE_S)
         for _ in range(2):
             force_members(admin, [group_address(db1)], timeout=2 * DEADLINE_S)

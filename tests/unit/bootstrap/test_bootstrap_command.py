@@ -88,7 +88,7 @@ REFUSALS = {
     "an even number of voters": (
         "orders: {vars: {raftctl: }, hosts: {db1: {ansible_host: 192.0.2.1}, db2: {ansible_host: 192.0.2.2}}}",
         2,
-        "error: orders: has 2 voters, which is no safer than 1: in both cases, 0 may fail",
+        "error: orders: has 2 voters, which is no safer than 1: both sizes tolerate 0 failure(s)",
         "hint: add a host (raftctl_role: witness needs no MySQL) or remove one",
     ),
 }

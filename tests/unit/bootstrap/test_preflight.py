@@ -95,7 +95,7 @@ def test_good_hosts_pass_every_check() -> None:
         ({"services_error": "no supervisor", "hint": "start it"}, "services", "no supervisor"),
         ({"ports_taken": ("raftctl_raft_port 8007",)}, "ports", "another program uses raftctl_raft_port 8007"),
         ({"config_error": "line 1: no"}, "controller", "line 1: no"),
-        ({"config": configuration()}, "controller", "cluster orders, but this machine has different credentials"),
+        ({"config": configuration()}, "controller", "cluster orders, but your credentials are for another cluster"),
         ({"mysql": None, "mysql_error": "no mysqld listens there"}, "mysql", "no mysqld listens there"),
         ({"mysql": a_mysql_facts(2, version="10.11.6-MariaDB-0+deb12u1")}, "version", "is not a MySQL version"),
         ({"mysql": a_mysql_facts(2, version="8.0.25")}, "version", "MySQL 8.0.25 is too old"),

@@ -241,7 +241,7 @@ _trees = st.recursive(
 
 def test_only_a_new_cluster_needs_an_odd_number_of_voters() -> None:
     cluster = parse_inventory(b"o: {vars: {raftctl: }, hosts: 'db[1:4]'}").cluster()
-    with pytest.raises(UsageError, match="o: has 4 voters, which is no safer than 3: in both cases, 1 may fail"):
+    with pytest.raises(UsageError, match="o: has 4 voters, which is no safer than 3: both sizes tolerate 1 failure"):
         require_odd_number(cluster)
 
 

@@ -85,13 +85,13 @@ def test_enough_replicas_of_the_sync_set_have_everything() -> None:
     members = {name: member(name) for name in names}
     plan = judge_force(SEMI_SYNC, members, probes, survivors=["db2", "db3"])
     assert isinstance(plan, ForcePlan)
-    assert "all acknowledged writes" in plan.losses[-1]
+    assert "the survivors have every write" in plan.losses[-1]
 
 
 def test_a_replica_that_was_installed_again_proves_nothing() -> None:
     """With k = 3, any two of five members besides the primary have all acknowledged writes."""
     state = cluster_state(data=tuple(FIVE), required_acks=3, required_gtids=gtids(50), held={"db3": gtids(50)})
-    for executed, said in ((100, "all acknowledged writes"), (0, "their number is unknown")):
+    for executed, said in ((100, "the survivors have every write"), (0, "their number is unknown")):
         probes = {"db2": alive("db2", state=state), "db3": alive("db3", state=state, executed=executed)}
         assert said in judged_of_five(probes).losses[-1]
 
@@ -103,7 +103,7 @@ def test_writes_from_before_the_promotion_may_be_lost_with_the_promoted_member()
     plan = judge_force(SEMI_SYNC, {name: member(name) for name in names}, probes, survivors=["db2", "db3"])
     assert isinstance(plan, ForcePlan)
     assert plan.known_lost == 1
-    assert not any("all acknowledged writes" in text for text in plan.losses)
+    assert not any("the survivors have every write" in text for text in plan.losses)
 
 
 FIVE = {name: member(name) for name in ("db1", "db2", "db3", "db4", "db5")}

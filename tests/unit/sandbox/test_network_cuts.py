@@ -44,8 +44,8 @@ def test_one_way_drops_only_from_the_first_side(sides: list[list[str]], expected
     [
         ([["db9"]], False, "not a member"),
         ([["db1"], ["db1", "db2"]], False, "named twice"),
-        ([["db1", "db2", "db3"]], False, "cuts nothing"),
-        ([["db1"], ["db2"], ["db3"]], True, "two sides"),
+        ([["db1", "db2", "db3"]], False, "all members on the same side"),
+        ([["db1"], ["db2"], ["db3"]], True, "at most two lists"),
     ],
 )
 def test_invalid_sides_are_refused(sides: list[list[str]], one_way: bool, message: str) -> None:
