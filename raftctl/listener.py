@@ -2,10 +2,10 @@
 
 Anybody can connect, but a flood must not delay Raft's heartbeats. So each port has these limits:
 
-- At most PLACES connections are open. To make room, the listener closes an old connection.
+- The number of open connections is limited to `PLACES`. To make room, the listener closes an old connection.
   It counts connections per subnet, and picks the host with the most connections in the busiest subnet.
-  If a host has shown a certificate, its first PLACES_RESERVED connections are not counted.
-- The kernel keeps a new connection until the client sends data. So silent clients cost no CPU time.
+  If a host has shown a certificate, some of its connections (up to `PLACES_RESERVED`) are not counted.
+- The listener sees a new connection only when the client sends data. So silent clients cost no CPU time.
 - TLS handshakes start one at a time, PACE_SECONDS apart. Subnets and hosts take turns.
 - The listener closes a connection if its handshake takes longer than OPEN_SECONDS.
 - If the process runs out of file descriptors or memory, it accepts no connections for a short time."""

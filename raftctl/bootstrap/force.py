@@ -207,8 +207,8 @@ def force(
 def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     """Refuse if the old primary came back after planning: its new writes could be lost.
 
-    The caller must first stop the survivors' controllers, so that they cannot renew the old primary's
-    permission to write. Only the excluded members could still renew it, and only if they are a majority.
+    The caller must first stop the survivors' controllers, so that they cannot let the old primary write.
+    The members that `force-members` excludes can still let it write, but only if they are a majority.
 
     The old primary may also have come back, committed writes and failed again. So, with semi-sync, this
     function stops the receiver threads of the surviving replicas. It then checks that the new primary has
@@ -298,11 +298,11 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
 
 
 def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: int) -> tuple[str, int]:
-    """Return the survivor with the newest Raft log, and the cluster's new incarnation.
+    """Return the surviving member with the newest Raft log, and the new incarnation.
 
-    The incarnation is a number that grows with each `force-members`. Normally, the new one is `incarnation`.
-    Exception: some survivors already have that number or a higher one, and all of them have empty logs.
-    Then the new incarnation is their highest number plus 1. Raises HostError if no survivor has log entries."""
+    The incarnation is a number that grows with each `force-members`. Normally, return the given number.
+    If only members with empty logs have already reached that number, return their highest number plus 1.
+    Raises HostError if all logs are empty."""
     logs = {name: end for name, end in ends.items() if end.last_index}
     if not logs:
         raise HostError(f"the Raft logs of {', '.join(ends)} are empty: the cluster cannot continue from them")

@@ -158,7 +158,7 @@ def _accepts_writes(server: ServerFacts) -> bool:
 
 
 def _check_writable_source(chosen: str, servers: Mapping[str, ServerFacts]) -> None:
-    """Refuse to promote a replica while a non-replica accepts writes, which would be lost."""
+    """Refuse to promote a replica if a writable server has no source: its writes would be lost."""
     for name, server in servers.items():
         if servers[chosen].channels and not server.channels and server.gtid_executed and _accepts_writes(server):
             extra = (servers[chosen].gtid_executed - server.gtid_executed).count()

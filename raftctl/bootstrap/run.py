@@ -1,7 +1,7 @@
 """`raftctl bootstrap`: check all hosts and do what is missing.
 
-Bootstrap can be interrupted at any point and run again: each step first checks whether it is already done. While it
-sets up a new cluster, it replaces a member's data only when that member needs a CLONE of the primary."""
+Bootstrap can be interrupted at any point and run again: each step first checks whether it is already done.
+In a new cluster, bootstrap replaces a member's data only if that member needs a CLONE of the primary."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def approve(question: str, *, yes: bool, plan: Sequence[str] = (), output: Outpu
 def require_a_name(target: str | None) -> None:
     """Raise UsageError for an empty `--to`: probably an empty variable in a script."""
     if target is not None and not target.strip():
-        raise UsageError("--to is empty", hint="name a member. Without --to, raftctl chooses the best member")
+        raise UsageError("--to is empty", hint="give a member's name, or omit --to to let raftctl choose the best one")
 
 
 def parse_settings(texts: Sequence[str]) -> dict[str, str]:

@@ -110,7 +110,7 @@ def pre_stop(
     """Make another member primary before a planned stop.
 
     Run this command before you stop this host or its mysqld. If no member can take over, the command kills
-    mysqld. A normal shutdown would report success for commits that no replica has.
+    mysqld. The reason: in a normal shutdown, mysqld would confirm commits that no replica has.
     With Group Replication, mysqld leaves its group instead of being killed, if that is safe."""
     from raftctl.controller.mysqld_unit.pre_stop import pre_stop as run_pre_stop
 

@@ -28,7 +28,7 @@ Fence = Annotated[
 ]
 Confirm = Annotated[
     str | None,
-    typer.Option("--confirm", metavar="CLUSTER", help="Confirm in advance with the cluster's name."),
+    typer.Option("--confirm", metavar="CLUSTER", help="Give the cluster's name to skip the confirmation prompt."),
 ]
 NotEnough = Annotated[bool, typer.Option("--yes", "-y", help="This command needs --confirm instead of --yes.")]
 
@@ -134,9 +134,9 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
         f"run that command again, without `--dry-run`. If it is lost, do not name it. {named}",
         ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",
         ForceReason.UNSOUND_DATA: "name a member with intact data too, or restore a backup: see docs/majority-lost.md",
-        ForceReason.NOT_NEEDED: "if writes still fail, see `raftctl status`. If an interrupted `force-members` stopped "
-        "more members, add their names to the command. To exclude a working primary, first stop its mysqld. Then run "
-        "the command with --fence and without the primary's name",
+        ForceReason.NOT_NEEDED: "if writes still fail, see `raftctl status`. Also name every member that an "
+        "interrupted `force-members` has stopped. To exclude a working primary: stop its mysqld, remove its name "
+        "from the command, and add --fence",
     }
     return RefusedError(
         "; ".join(r.text for r in refusals), reason=first.reason.value, hint=hints.get(first.reason, "")

@@ -204,7 +204,7 @@ class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
 
 
 class CompleteJoin(Decision, frozen=True, kw_only=True, tag="complete-join"):
-    """Finish adding a member. A data member now counts for the setting `durability`."""
+    """Finish adding a member. `durability` now includes it when counting data members."""
 
     member: str
 

@@ -33,8 +33,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `disk_waits_seconds`: how long mysqld's disk has been full or stalled.
     `disk_full`: the directory without free space, "" if none.
     `damage`: InnoDB's message about damaged data, "" if none.
-    `saved`: the newest backup file of transactions that raftctl removed from this server, "" if none.
-    `needs_rebuild`: why only a CLONE can repair this server, else "". Set only for a member that may acknowledge.
+    `saved`: raftctl saves transactions to a file before it removes them. This is the newest such file, "" if none.
+    `needs_rebuild`: why only a CLONE can repair this server, else "". Always "" if it may not acknowledge writes.
     `incomplete`: a CLONE started here but did not finish. Treat the server as empty, whatever `observation` says."""
 
     state: MySQLState
@@ -80,13 +80,13 @@ class MemberReport(msgspec.Struct, frozen=True):
     """A controller's report about its own host.
 
     `version`: the version of the cluster state that the controller acts on.
-    `fenced_epoch`: the number (epoch) of the change of primary for which this member is fenced (rule R3).
-        The value is 0 if the member is not fenced. A fenced replica receives nothing more from the old primary.
+    `fenced_epoch`: the epoch in which this member was fenced, or 0 if it is not fenced (rule R3).
+        Each change of primary starts a new epoch. A fenced replica receives nothing more from the old primary.
         A fenced old primary is read-only and has no commit in progress.
     `holds`: the GTIDs that this member has executed or received, read *after* it was fenced.
     `locked` (primary only): the members that cannot acknowledge. The primary has verified this.
     `source_acks` (primary only): how many acknowledgements a commit waits for, None if that is not certain.
-        The number applies to all commits that are not yet in `mysql.observation`.
+        The number applies to every commit whose GTID is not yet listed in `mysql.observation`.
     `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
         If mysqld left the group in another way, the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.

@@ -5,10 +5,11 @@ If all members have left the group, the log also decides which member bootstraps
 
 `state.sync_set` lists the members of the last working group. Any of them may hold committed writes.
 `state.locked` lists the members that must stay out of the group. raftctl locks their MySQL accounts.
-Without the lock, such a member could mistake a new group for its old one, and acknowledge writes alone.
+Otherwise, such a member could connect to a new group and count those servers as part of its old group.
+It could then acknowledge writes that no other member has.
 
 A group created without raftctl may use `communication_stack=XCOM`, which ignores account locks.
-New groups always use the `MYSQL` stack. The two stacks use different ports, so they cannot reach each other."""
+Its members still cannot reach a new group: new groups always use the `MYSQL` stack, on other ports."""
 
 from __future__ import annotations
 
@@ -66,7 +67,7 @@ def assert_invariants(state: ClusterState) -> None:
     assert state.primary not in state.locked, "the primary's replication account is not locked"
     if state.phase is Phase.STEADY:
         assert not set(state.sync_set) & set(state.locked), "no group member has a locked replication account"
-        assert {*state.sync_set, *state.locked} == set(state.data_members), "members outside the group are locked"
+        assert {*state.sync_set, *state.locked} == set(state.data_members), "each member must be in the group or locked"
 
 
 def founds_alone(state: ClusterState) -> bool:

@@ -1,7 +1,7 @@
 """GTID sets: parsing, canonical text and set algebra, without asking a server.
 
-A GTID names one transaction: the UUID of the server that committed it, an optional tag (MySQL 8.3+) and a number from
-1. A GTID set looks like `uuid:1-5:7:tag:1-3,uuid2:1` (MySQL 8.4 Reference Manual, 19.1.3.1 "GTID Format and Storage").
+A GTID names one transaction: the committing server's UUID, an optional tag (MySQL 8.3+) and a positive number.
+A GTID set looks like `uuid:1-5:7:tag:1-3,uuid2:1` (MySQL 8.4 Reference Manual, 19.1.3.1 "GTID Format and Storage").
 Safety decisions depend on these sets, so the tests compare the algebra with plain Python sets, and with GTID_SUBSET()
 and GTID_SUBTRACT() of a real server.
 """

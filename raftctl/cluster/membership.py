@@ -51,7 +51,7 @@ def _add(state: ClusterState, command: c.AddMember) -> ClusterState | Rejection:
 
 
 def _join_as_data(state: ClusterState, member: Member) -> ClusterState:
-    """Add a member with the role `data`. It may not replicate yet: its data is unknown."""
+    """Add a `data` member. Lock its replication account, because its data is not checked yet."""
     return replace(
         state,
         members=state.members | {member.name: member},

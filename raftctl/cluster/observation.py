@@ -158,7 +158,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     def has_no_client_waiting(self) -> bool:
         """Whether mysqld is read-only and no client waits for a commit.
 
-        SIGTERM is safe only then: it makes mysqld answer waiting commits with OK (rule R8). Transactions that a
-        replica applies do not count. They have the source's UUID, and no client here waits for them."""
+        Otherwise SIGTERM is unsafe, because mysqld would answer waiting commits with OK (rule R8). Transactions
+        that a replica applies do not count. They have the source's UUID, and no client here waits for them."""
         own = self.gtid_owned.restrict(self.server_uuid)
         return self.is_read_only and self.semi_sync.wait_sessions == 0 and not own

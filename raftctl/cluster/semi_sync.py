@@ -119,9 +119,9 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
 
 
 def _allows(settings: Settings, acks: int, size: int) -> bool:
-    """Whether a commit may wait for `acks` replicas. `size`: replicas plus primary.
+    """Whether `acks` is a valid number of acknowledgements per commit.
 
-    The policy `strict` allows `acks` to exceed the number of replicas. Other policies do not."""
+    `size` counts the replicas and the primary. Only the policy `strict` allows more `acks` than replicas."""
     return acks >= 0 and (acks < size or settings.durability_policy == "strict")
 
 

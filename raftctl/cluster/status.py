@@ -407,9 +407,9 @@ def _pause(state: ClusterState | None) -> PauseInfo | None:
 def failures_tolerated(state: ClusterState | None, rows: tuple[MemberRow, ...], quorum: Quorum) -> int:
     """Return how many more members can fail without stopping writes forever.
 
-    Any member may fail, including the primary. Three conditions must still hold:
+    Any member may fail, including the primary. After the failures, three conditions must hold:
     - A majority of the voters is reachable.
-    - There is a primary. With the durability policy `strict`, `required_acks` replicas can also acknowledge.
+    - There is a primary. With the durability policy `strict`, it needs `required_acks` replicas that acknowledge.
     - If the primary fails, enough replicas are left to block its commits (`fence_quorum`, rule R3)."""
     if state is None or not quorum.ok:
         return 0

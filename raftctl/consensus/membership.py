@@ -1,8 +1,7 @@
-"""Who votes, what a majority is, and which configuration is in force.
+"""Who votes, what a majority is, and which configuration (list of nodes) is active.
 
-A configuration is in force as soon as its entry is in the log, committed or not. If that entry is removed from the log,
-the previous configuration is in force again (Raft thesis 4.1).
-"""
+A configuration is active as soon as its entry is in the log, even before the entry is committed.
+If that entry is removed from the log, the previous configuration is active again (Raft thesis 4.1)."""
 
 from __future__ import annotations
 

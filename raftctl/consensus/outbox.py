@@ -1,8 +1,7 @@
-"""Collect messages and events for the next `Ready`, the list of work for Raft's caller.
+"""Collect messages and events for the next `Ready`.
 
-Each write to disk has a number, its ticket. A message that depends on a write waits until the caller reports that this
-write is done. All other messages leave at once.
-"""
+A `Ready` lists the work that the code around the Raft algorithm must do. Each disk write has a number, its ticket.
+A message that depends on a write waits until that code reports the write as done. Other messages leave at once."""
 
 from __future__ import annotations
 

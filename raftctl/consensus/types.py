@@ -137,11 +137,11 @@ class AppendEntries(Message, frozen=True, array_like=True, tag=5):
 
 
 class AppendEntriesReply(Message, frozen=True, array_like=True, tag=6):
-    """Say which entries this follower holds, or from where it needs them.
+    """Tell the leader which entries this follower has, or where to continue sending.
 
-    On success, `match_index` is the last entry that is durable here *and* known to be the same as the leader's. On
-    failure, (`hint_index`, `hint_term`) is the last entry that can be the same in both logs. The leader continues after
-    that entry."""
+    On success, `match_index` is the last entry that is durable here *and* known to match the leader's log.
+    On failure, (`hint_index`, `hint_term`) is the last entry that might still match the leader's log.
+    The leader continues after that entry."""
 
     success: bool
     match_index: int

@@ -308,13 +308,13 @@ class Node:
 
         Called when `raftctl force-members` has excluded this member (rule R10)."""
         now = self._current.incarnation
-        logger.warning("this host was excluded by run number %d of `force-members` (previous number: %d)", later, now)
+        logger.warning("`force-members` (run #%d) excluded this host from the cluster (previous run: #%d)", later, now)
         in_background(self._join_with_empty_log(later, branch))
 
     async def _join_with_empty_log(self, later: int, branch: str) -> None:
         if self.reconciler is not None:
             self.reconciler.confirmed = False  # the old log must not enable writes again
-            await self.reconciler.fence_now(f"this host was excluded by run number {later} of `force-members`")
+            await self.reconciler.fence_now(f"`force-members` (run #{later}) excluded this host from the cluster")
         while True:
             try:
                 await asyncio.to_thread(incarnation.join_with_empty_log, self._directory, later, branch)

@@ -28,8 +28,8 @@ def is_dying(pid: int) -> bool:
 def watch_threads(pid: int) -> list[int]:
     """Return file descriptors that signal a process's death early. The caller closes them.
 
-    Each watches one old thread, and becomes readable when that thread ends. A process's last thread ends slowly,
-    because it must free the memory. So two threads are watched. Before Linux 6.9, the list is empty."""
+    Each becomes readable when one of the two oldest threads ends (not counting the main thread). One is not
+    enough: it could be the last to end, which is slow because it frees the memory. Empty before Linux 6.9."""
     descriptors = []
     with contextlib.suppress(OSError):
         # oldest first; the main thread is of no use, because Linux reports its end only after all others

@@ -1,4 +1,4 @@
-"""This host's service manager. The watchdog runs this code: import no third-party library."""
+"""This host's service manager. Import no third-party library here, because the watchdog uses this module."""
 
 from __future__ import annotations
 

@@ -58,8 +58,8 @@ def find_inventory(
     """Find the inventory file. Raises UsageError if there is none.
 
     Order: `explicit`, RAFTCTL_INVENTORY, inventory.yaml in ./, ~/.config/raftctl/ and /etc/raftctl/.
-    The root user must not use ./inventory.yaml if other users can change it. In that case, call
-    `ignored(path)` and raise UsageError. Do not try the remaining files: they may describe another cluster."""
+    When run as root, this function refuses ./inventory.yaml if other users can change it. It then calls
+    `ignored(path)` and raises UsageError. It skips the remaining files: they may describe another cluster."""
     named = explicit or os.environ.get("RAFTCTL_INVENTORY")
     if named:
         source = "-i" if explicit else "RAFTCTL_INVENTORY"
@@ -81,7 +81,7 @@ def find_inventory(
                     return path
                 ignored(path)
                 raise UsageError(
-                    "raftctl does not look for a different inventory, because that file may describe another cluster",
+                    "./inventory.yaml is unsafe, and an inventory found elsewhere may describe another cluster",
                     hint="name your inventory with -i FILE or RAFTCTL_INVENTORY",
                 )
     raise UsageError(

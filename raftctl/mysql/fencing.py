@@ -35,22 +35,22 @@ def is_read_only(conn: Connection, *, timeout: float) -> bool:
 
 
 def set_offline(conn: Connection, *, timeout: float) -> None:
-    """End all sessions without CONNECTION_ADMIN, and refuse new logins.
+    """Set offline_mode: disconnect and refuse all users who lack CONNECTION_ADMIN.
 
     Clients and replicas get an error, but mysqld does not cancel commits that wait for a replica.
     These commits must never be acknowledged. So the caller must then kill mysqld or promote another member.
-    Raises StatementTimeout if setting offline_mode hangs, for example behind a waiting CREATE USER."""
+    Raises StatementTimeout if the SET hangs, for example because a waiting CREATE USER blocks it."""
     conn.execute("SET GLOBAL offline_mode = ON", timeout=timeout)
     if not conn.scalar("SELECT @@GLOBAL.offline_mode", timeout=timeout):
         raise NotVerified(f"{conn.endpoint}: offline_mode is not ON")
 
 
 def end_client_sessions(conn: Connection, *, timeout: float) -> int:
-    """Kill all client sessions once and return their number.
+    """Kill all current client sessions and return their number.
 
-    The sessions of controllers, of replicas and of the server stay. A killed session that waits for an acknowledgement
-    remains in the server without its client, and is counted again next time. Raises NotVerified if `timeout` seconds
-    were not enough to kill all."""
+    Sessions of controllers and replicas are not killed, nor are MySQL's internal threads. A killed session
+    that waits for an acknowledgement remains in the server without its client. The next call counts it again.
+    Raises NotVerified if killing the sessions takes more than `timeout` seconds."""
     deadline = time.monotonic() + timeout
     spared = (ADMIN_USER, FENCER_USER, REPLICATION_USERS_LIKE)
     sessions = [row["id"] for row in conn.query(_CLIENTS, spared, timeout=timeout)]

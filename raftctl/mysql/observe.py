@@ -3,9 +3,9 @@
 This runs twice a second, so it must be cheap. It reads only system variables and performance_schema,
 without locks. The queries pack all values into one JSON column, because PyMySQL is slow with many columns.
 
-These queries hang while a statement like CREATE USER waits for an acknowledgement.
-That statement locks the privilege tables, so nobody can log in. A disconnected replica then cannot
-reconnect to send the acknowledgement, and mysqld hangs for ever. raftctl fences such a mysqld on purpose."""
+These queries hang while a statement like CREATE USER waits for an acknowledgement. raftctl then fences mysqld.
+This is intended, because mysqld could otherwise hang for ever: the statement locks the privilege tables, so nobody
+can log in. A disconnected replica therefore cannot reconnect to send the acknowledgement."""
 
 from __future__ import annotations
 

@@ -27,11 +27,11 @@ _syncing = ThreadPoolExecutor(1, thread_name_prefix="relay-log")
 
 
 def sync_relay_logs(conn: Connection, *, timeout: float) -> None:
-    """Write all transactions that were received until now to disk.
+    """Sync the relay logs to disk, so that every received transaction is durable.
 
     This is cheap if they are on disk already. Call it only if the receiver is stopped or syncs every event
-    (sync_relay_log = 1); otherwise newer events may stay unsynced. The server must run on this host. Raises NotVerified
-    if the disk needs more than `timeout` seconds, and MySQLError if the relay logs cannot be read. Manual:
+    (sync_relay_log = 1); otherwise newer events may stay unsynced. The server must run on this host. Raises
+    NotVerified after `timeout` seconds, and MySQLError if the relay logs cannot be read. Manual:
     https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html#sysvar_sync_relay_log"""
     row = conn.query("SELECT @@GLOBAL.relay_log_index AS place, @@GLOBAL.datadir AS datadir")[0]
     done = _syncing.submit(_sync_all, Path(row["datadir"]), row["place"] or "", conn.server_user())

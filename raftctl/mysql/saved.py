@@ -53,8 +53,8 @@ def new_copy(directory: Path, name: str) -> Iterator[BinaryIO]:
 def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path) -> Saved:
     """Durably copy the transactions `gtids` to a new file in `directory`.
 
-    Transactions that are missing or incomplete in the binary logs are skipped; `Saved.gtids` lists those saved. Raises
-    BinlogError if none is found or a log is unreadable, and OSError. A failed copy leaves no file."""
+    Skips transactions that are missing or incomplete in the binary logs. `Saved.gtids` lists the saved ones.
+    Raises BinlogError if a log is unreadable or nothing can be saved. May raise OSError. A failure leaves no file."""
     first = next(iter(gtids.intervals()))
     name = f"errant-{first.uuid}-{first.first}-{gtids.count()}"
     found = GTIDSet()

@@ -185,11 +185,11 @@ def become_replica(conn: Connection, *, acknowledging: bool, timeout: float) -> 
 def flush_pending_acks(conn: Connection, *, timeout: float) -> None:
     """Write an empty transaction, so that replicas acknowledge earlier ones.
 
-    A replica can receive a transaction and never acknowledge it, for example if the connection breaks. The source does
-    not send that transaction again. So the commit waits until a replica acknowledges a later transaction.
+    A replica can receive a transaction and never acknowledge it, for example if the connection breaks.
+    The source does not resend it. So the commit waits until a replica acknowledges a later transaction.
 
-    Call this on the primary if commits wait, enough semi-sync replicas are connected and `gtid_owned` does not change.
-    The call blocks like any other commit, so `conn` must be free to wait."""
+    Call this on the primary when all of these are true: commits are waiting; enough semi-sync replicas are
+    connected; `gtid_owned` does not change. Like any other commit, the call can block `conn`."""
     conn.execute(EMPTY_TRANSACTION, timeout=timeout)
 
 

@@ -156,8 +156,8 @@ class Fence(Action, frozen=True):
 class Rebuild(Action, frozen=True):
     """Replace this member's data with a CLONE of the donor's, under a new server UUID.
 
-    With the old UUID, this server would reuse the GTIDs of transactions that the CLONE has removed. A member that still
-    has those old transactions would then seem to have the new ones."""
+    With the old UUID, new transactions would reuse the GTIDs of transactions that the CLONE removed.
+    A member that still has the removed transactions would then seem to have the new transactions."""
 
     donor: str
     why: str

@@ -202,8 +202,8 @@ def _current_report(found: SurvivorProbe) -> MemberReport | None:
 def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | None) -> bool:
     """Whether `name` is a primary that still accepts writes.
 
-    If such a member is a survivor, it must stay the primary, because other members may lack its latest writes.
-    Also, promoting another member would give two writable primaries for some seconds."""
+    If `raftctl force-members` keeps this member, it must stay the primary. Other members may lack its
+    latest writes. Also, promoting another member would give two writable primaries for some seconds."""
     if seen is None or seen.group is None:
         return seen is not None and seen.accepts_writes and name == (state.primary or state.previous_primary)
     return seen.group.is_primary and seen.group.has_majority

@@ -33,14 +33,14 @@ class Verdict(msgspec.Struct, frozen=True):
 class LocalContext(msgspec.Struct, frozen=True):
     """What the controller knows besides the cluster state and the observation.
 
-    `confirmed`: since it started, this controller has caught up with a leader. That leader had a majority.
+    `confirmed`: after its last start, this controller has caught up with a leader. That leader had a majority.
     `lease_valid`: this member has the leader's time-limited permission to accept writes (rule R7).
     `proofs`: facts about this mysqld that the controller has already verified, such as which accounts are locked.
     `commits_stalled`: the same commits have been waiting for acknowledgements for a while. In a MySQL group: the
         primary's commits hang, although it reaches all members.
     `group_stalled`: the primary of a MySQL group reaches all members, but cannot commit even an empty transaction.
     `replica_connected`: another replica that can acknowledge has connected while commits were waiting.
-    `held_up`: the applier makes no progress although it has work, or the last action timed out waiting for a lock.
+    `held_up`: either the last action timed out waiting for a lock, or the applier has work but makes no progress.
     `retry_applier`: the applier stopped with an error, and it is time to start it again.
     `stays_closed`: this primary of a MySQL group stays read-only, although it has nothing left to apply.
     `just_opened`: mysqld became writable a moment ago, so the first write is expected soon.
@@ -49,7 +49,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     `accounts_due`: it is time to check again whether all replication accounts exist.
     `incomplete`: a CLONE into this server did not finish.
     `unverified`: a CLONE finished, but InnoDB has not checked the data yet.
-    `errant`: transactions that somebody wrote here while this was a replica. The operator decides about them.
+    `errant`: transactions that somebody wrote to this server while it was a replica. The operator decides about them.
     `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
     `password_in_use`: the replication login is up to date. This covers the password and the certificate check."""
 
@@ -77,7 +77,8 @@ class LocalPlan(msgspec.Struct, frozen=True):
     """What a controller does with its mysqld now.
 
     `note`: what the controller is doing or waiting for. `errant`: transactions that the primary lacks.
-    `needs_rebuild`: why this member needs a CLONE. The leader must first remove it from the sync set (rule R6)."""
+    `needs_rebuild`: why this member needs a CLONE. Before the CLONE, the leader must remove the member
+        from the replicas that may acknowledge writes (rule R6)."""
 
     actions: tuple[Action, ...] = ()
     note: str = ""

@@ -42,7 +42,7 @@ class Proofs(msgspec.Struct, frozen=True):
     `receiver_epoch`: the epoch in which the receiver thread was last started. AskPrimary resets it to 0.
     `locked`: the members whose replication accounts are locked on this server.
     `source_acks`: how many acknowledgements a commit waits for.
-    `accounts`: a version of the member list. This server has the replication accounts for that version.
+    `accounts`: this server has the replication accounts of all members. The value is the version of the member list.
     `primary_executed`: the primary's GTIDs in epoch `asked_epoch`. Joining a MySQL group resets it to None."""
 
     session: int = 0

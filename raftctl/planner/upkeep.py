@@ -1,8 +1,8 @@
 """Carry out membership changes, and rebuild members whose InnoDB reports damaged data.
 
-A damaged replica is rebuilt as if an operator had asked for it. The rebuild waits as long as writes need that replica.
-A damaged primary is rebuilt after a switchover. A failover promotes a damaged member only if no other member has every
-acknowledged write (`failover.choose`)."""
+A damaged replica is rebuilt as if an operator had asked for it. The rebuild does not start while commits need
+acknowledgements from that replica. A damaged primary is rebuilt after a switchover.
+A failover promotes a damaged member only if no other member has every acknowledged write (`failover.choose`)."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ AGAIN_SECONDS = 30.0  # from the last state change to a switchover because of da
 
 
 def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> Verdict:
-    """Return the next step of a membership change or repair, or the reasons to wait.
+    """Return the next step to change members or repair damaged data, or the reasons to wait.
 
-    Changing Raft's members can fail while a voter is down. So repairs do not wait for that change."""
+    A change of the Raft membership can fail while a voter is down. So data repairs do not wait for such a change."""
     step = rules.advance(state, view)
     if step is not None and not isinstance(step, (Reshape, list)):
         return Verdict(step)

@@ -24,8 +24,8 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `receiving_age`: time since the last report that showed a working replication connection to any primary.
     `hung_up_seconds`: time since the member's controller closed its connection to the leader, or died.
         None if the member is connected. Also None if the leader closed the connection.
-    `first`: the earliest report with the same `version`, `locked` and `source_acks` as `report`. It shows
-        which transactions the member had when these three values took effect.
+    `first`: the first report since `version`, `locked` or `source_acks` last changed.
+        It shows which transactions the member had when that change took effect.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet."""
 
     report: MemberReport
@@ -108,9 +108,10 @@ def disk_stall(report: MemberReport | None) -> str:
 
 
 def receives(state: ClusterState, report: MemberReport | None) -> bool:
-    """Whether the member receives from the current primary, and its mysqld and disk work.
+    """Whether the member is healthy and replicates from the current primary.
 
-    With Group Replication, a member counts as receiving if it can reach a majority of the group."""
+    Healthy means that both mysqld and its disk are working.
+    With Group Replication, a member counts as replicating if it can reach a majority of the group."""
     observation = report.mysql.observation if report and report.mysql else None
     if report is None or report.mysql is None or report.mysql.state not in UP_STATES or report.mysql.disk_stalled:
         return False

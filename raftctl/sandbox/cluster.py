@@ -163,10 +163,11 @@ def _sandbox(directory: Path, layout: Layout) -> AnySandbox:
 
 
 def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
-    """Return the sandbox in `directory`, or plan and save a new one. Starts no host.
+    """Return the sandbox in `directory`, or create the files for a new one. Starts no host.
 
-    `directory` must exist. Raises UsageError if `shape` is invalid, or if `directory` holds unrelated files or a
-    sandbox of another shape. Raises HostError if this machine lacks something that the sandbox needs."""
+    `directory` must exist. `shape` describes the hosts and settings. Raises UsageError if `shape` is
+    invalid, or if `directory` holds unrelated files or a sandbox that does not match `shape`.
+    Raises HostError if this machine lacks something that the sandbox needs."""
     directory = directory.resolve()
     if shape.namespaces:
         require_namespaces()

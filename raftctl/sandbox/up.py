@@ -26,9 +26,9 @@ def bring_up(
     timeout: float | None = None,
     progress: Progress = ignore_progress,
 ) -> AnySandbox:
-    """Start and bootstrap a sandbox in `directory`. An existing one keeps its data.
+    """Start and bootstrap a sandbox in `directory`. An existing sandbox keeps its data.
 
-    `timeout`: seconds for each wait of the bootstrap, not for starting the servers. Raises RaftctlError."""
+    `timeout` (seconds) applies each time the bootstrap waits, but not while the servers start. Raises RaftctlError."""
     with exclusive(directory):
         sandbox = open_or_plan(directory, shape)
         sandbox.write_inventory()

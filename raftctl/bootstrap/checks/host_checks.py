@@ -1,7 +1,7 @@
-"""Check the measured clocks and free disk space of the hosts. No I/O.
+"""Check the clock offsets and the free disk space that were measured on the hosts. No I/O.
 
-raftctl decides nothing by the time of day. But wrong clocks make history, logs and replication lag
-misleading. A host also rejects new certificates if it is over a day behind the operator's machine."""
+raftctl's decisions do not depend on wall-clock time. But wrong clocks make history, logs and replication
+lag misleading. A host also rejects new certificates if it is over a day behind the operator's machine."""
 
 from __future__ import annotations
 

@@ -99,9 +99,9 @@ class Leader:
         return report.member == (state.primary or state.previous_primary)
 
     def attend(self) -> float:
-        """Record the current time and return it. Call this regularly.
+        """Record that this process is running, and return the time. Call this regularly.
 
-        After a long gap between calls, missing reports prove nothing: this process itself was paused."""
+        A long gap between calls means that this process was paused. Members that seemed silent may be healthy."""
         now = self._clock()
         self.book.attend(now, gap_max=self.settings.silence_deadline / 2)
         return now

@@ -56,7 +56,8 @@ class MysqldReconciler:
     """Keeps this host's mysqld in the state that the cluster decided. Runs on the event loop.
 
     It calls `show` to publish mysqld's certificate, and `on_change` to send a status report at once.
-    Pass `returns=True` after `raftctl force-members`, so that an empty Raft log is not mistaken for a new cluster."""
+    The argument `returns` must be True if this host comes back after `raftctl force-members`.
+    Its Raft log may then be empty. Without `returns`, this class would assume that the cluster is new."""
 
     def __init__(
         self,
@@ -406,9 +407,9 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[str, str] | None:
         case do.CheckAccounts() if names:
             kind, why = "accounts-missing", f"{names}: created again"
         case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() if names:
-            kind, why = "sessions-ended", f"sessions of {names} blocked a change of the primary or the sync set"
+            kind, why = "sessions-ended", f"sessions of users {names} blocked a change of primary or of the sync set"
         case do.EndQueries() if names:
-            kind, why = "queries-ended", f"queries of {names} blocked a change of the primary or the sync set"
+            kind, why = "queries-ended", f"queries by users {names} blocked a change of primary or of the sync set"
         case _:
             return None
     logger.warning("%s: %s", kind, why)

@@ -50,7 +50,7 @@ class AddHistory(msgspec.Struct, frozen=True, tag="add-history"):
 class Compared(msgspec.Struct, frozen=True, tag="compared"):
     """Tells the pre-start check to keep only the transactions in `held`.
 
-    `held`: the primary's transactions, and those that the cluster must keep."""
+    `held` is the union of the primary's GTID set and the cluster's `required_gtids`."""
 
     primary: str
     epoch: int

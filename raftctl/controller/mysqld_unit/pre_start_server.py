@@ -1,4 +1,4 @@
-"""Decide whether mysqld may start (rule R9). A check asks this server before each start."""
+"""Answer `raftctl controller pre-start`, which asks before each start whether mysqld may start (rule R9)."""
 
 from __future__ import annotations
 
@@ -48,9 +48,9 @@ class _StartAttempt:
 class PreStartServer:
     """Tells mysqld's pre-start check whether mysqld may start, or why mysqld must wait.
 
-    `current` returns the cluster state after a majority has confirmed it, or raises TimeoutError.
-    `held_by` returns a member's GTID set, or raises MySQLError. `note` gets the reason why mysqld waits ("" if none).
-    `starts` is called for each request to start mysqld. Its argument is True for a read-only start."""
+    `current()` returns the cluster state after a majority has confirmed it, or raises TimeoutError.
+    `held_by(member)` returns its GTID set, or raises MySQLError. `note(reason)` records why mysqld waits
+    ("" if it does not). `starts(read_only)` is called for each request to start mysqld."""
 
     me: str
     current: Callable[[float], Awaitable[ClusterState]]

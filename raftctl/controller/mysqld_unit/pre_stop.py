@@ -45,8 +45,9 @@ REPLICATE_SECONDS: Final = 5.0  # measured: 0.5
 def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
     """Prepare this host's mysqld for a stop. Yield a line of text after each step.
 
-    Wait up to `timeout` seconds for a switchover. With `stop`, also stop mysqld. Raises RaftctlError if fencing fails.
-    After that error, the caller must not send SIGTERM: mysqld would acknowledge commits that no replica has."""
+    Wait up to `timeout` seconds for a switchover. Then make sure that mysqld accepts no more writes.
+    Raises RaftctlError if mysqld may still accept writes. The caller must then not send SIGTERM: mysqld
+    would acknowledge commits that no replica has. With `stop`, the last step stops mysqld."""
     if not config_path.exists():
         yield "this host is not a member of a cluster: nothing to do"
         return
@@ -120,9 +121,9 @@ class _PlannedStop:
             return False
 
     def _replicates(self) -> bool:
-        """Whether the applier runs. Always True if mysqld is down or uses Group Replication.
+        """Whether the applier runs, mysqld is down, or mysqld uses Group Replication.
 
-        Wait for the applier before you stop mysqld. MySQL 9.7.4 can hang for minutes if replication starts
+        Wait for the applier to start before you stop mysqld. MySQL 9.7.4 can hang for minutes if replication starts
         during the shutdown."""
         if rules_for(self._config.engine).is_mysql_group:
             return True
@@ -136,8 +137,8 @@ class _PlannedStop:
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.
 
-        Do nothing if mysqld is down or is a read-only replica. Fence and kill any other mysqld, unless it can
-        leave its MySQL group. This includes a read-only primary, because the controller could make it writable."""
+        Do nothing if mysqld is down or a read-only replica. (The controller could make a read-only primary writable.)
+        Otherwise try to leave the MySQL group, if there is one. If mysqld does not leave, fence and kill it."""
         if (self._is_closed() and not self._is_primary) or self._leave_group():
             return None
         why = "a planned stop, and no member could take over"
@@ -152,8 +153,8 @@ class _PlannedStop:
         """Try to leave the MySQL group. Return True if mysqld has left and accepts no writes.
 
         Leaving is better than a kill: the group notices a kill late, and a group of two loses its majority.
-        Do not leave during a change of primary, or if the sync set has no other member. A member outside the
-        sync set could then become the primary, and raftctl would not notice a loss of that member's writes."""
+        Do not leave during a change of primary, or if raftctl has recorded no other group member (`sync_set`).
+        MySQL could elect an unrecorded member, and raftctl would not notice a loss of that member's writes."""
         state = self._state
         alone = state is not None and (state.phase is not Phase.STEADY or len(state.sync_set) < 2)
         if alone or not rules_for(self._config.engine).is_mysql_group:

@@ -1,8 +1,8 @@
 """The clock for leases, elections and timeouts. Standard library only.
 
 It never goes back, and unlike CLOCK_MONOTONIC it also runs while the host is suspended
-(https://www.kernel.org/doc/html/latest/core-api/timekeeping.html). So a primary whose lease expired during the suspend
-knows that when it wakes up. No clock shows a pause of a virtual machine by its hypervisor; see ARCHITECTURE.md."""
+(https://www.kernel.org/doc/html/latest/core-api/timekeeping.html). So after a suspend, a primary sees whether its
+lease has expired. If a hypervisor pauses the virtual machine, no clock shows the pause; see ARCHITECTURE.md."""
 
 from __future__ import annotations
 

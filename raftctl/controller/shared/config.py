@@ -59,10 +59,10 @@ class ServicesConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The content of `controller.yaml`.
 
-    `node` is this member's name. `peers` are all members, including `node`. `directory` contains the controller's log
-    and state. `cluster_id` tells clusters of the same name apart. On a witness, `mysql` is None and `secrets_file` is
-    empty. `hooks` maps events to programs. `joins`: this member was added to a running cluster, and may vote only after
-    the Raft log has made it a voter."""
+    `node` is this member's name. `peers` are all members, including `node`. `hooks` maps events to programs.
+    `directory` contains the controller's log and state. `cluster_id` distinguishes clusters with the same name.
+    On a member without MySQL (a witness), `mysql` is None and `secrets_file` is empty.
+    `joins`: this member was added to a running cluster. It may vote only after the Raft log makes it a voter."""
 
     cluster: str
     cluster_id: str

@@ -40,7 +40,9 @@ class LogOwner(msgspec.Struct, frozen=True):
 
 
 def current(directory: Path) -> int:
-    """Return the number of the current Raft log. Raises CorruptLogError, OSError."""
+    """Return the number of the Raft log in use. Each `force-members` starts a new log.
+
+    Raises CorruptLogError, OSError."""
     return read(directory).incarnation
 
 

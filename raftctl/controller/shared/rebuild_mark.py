@@ -18,8 +18,8 @@ FILE: Final = "rebuilding"
 class Mark(msgspec.Struct, frozen=True):
     """The record of an incomplete CLONE from `donor`.
 
-    `before`: when the previous CLONE began, or "" if there was none. None until the CLONE statement is sent.
-    `starts`: how often mysqld has started since that statement. More than one start means that the CLONE failed."""
+    `before`: the start time of the previous CLONE ("" if there was none). None until the new CLONE is sent.
+    `starts`: how often mysqld has started since the new CLONE was sent. More than one means that it failed."""
 
     donor: str
     before: str | None = None

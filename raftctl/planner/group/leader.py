@@ -265,8 +265,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
 def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
     """Whether the failover of a two-member group is stuck and should start again.
 
-    It is stuck if the leader has waited FOUNDING_SECONDS, and only `state.target` is still in the old group.
-    For example, its mysqld may hang in CREATE USER. Returns False if that mysqld is down, because it will restart."""
+    It is stuck if, after FOUNDING_SECONDS, only the member `state.target` has not left the old group.
+    Possible cause: its mysqld hangs in CREATE USER. A mysqld that is down is not stuck: it will restart."""
     report = view.report(state, state.target)
     runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]
@@ -276,8 +276,8 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
     """Complete the promotion when the new primary has started a new MySQL group.
 
-    The new primary first applies its backlog, which may take hours or fail. If the group does not start
-    in time, begin another failover. That failover waits until all members of the old group are up."""
+    Before the group starts, the new primary must apply its backlog. This may take hours or fail.
+    If the start takes too long, another failover begins, but only when all members of the old group are up."""
     founder = groups.get(state.primary)
     if founder is not None and founder.has_majority:
         if founder.state is GroupState.ONLINE:

@@ -171,8 +171,8 @@ def _may_go_on_alone(state: ClusterState, me: str, seen: MySQLObservation) -> bo
 def _keep_locks(state: ClusterState, me: str, context: LocalContext) -> tuple[Action, ...]:
     """Create the replication accounts, and lock the accounts of the members in `state.locked`.
 
-    These members must not join the group. Any server can let them in, so every server must lock their accounts
-    before it joins. A member never locks its own account, because mysqld uses that account to connect to itself."""
+    One server with unlocked accounts would let those members into the group. So each server locks them
+    before joining. A member never locks its own account, because mysqld needs it to connect to itself."""
     others = tuple(m for m in state.locked if m != me)
     actions: tuple[Action, ...] = ()
     if context.proofs.accounts != state.accounts:

@@ -77,7 +77,7 @@ def request_failover(
     if refusal := not_now(state):
         return [refusal]
     if target:
-        text = "omit --to: raftctl itself chooses which member restarts the group. That member needs all transactions"
+        text = "omit --to: raftctl chooses which member restarts the group. That member must have all transactions"
         return [Refusal(Reason.NO_TARGET, text, target)]
     groups = group_views(state, view)
     if any(group.has_majority for group in groups.values()):

@@ -27,9 +27,9 @@ def group_views(state: ClusterState, view: ClusterView) -> dict[str, GroupView]:
 def silent_members(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> list[str]:
     """Return the members that must still report before a failover can restart the group.
 
-    The keys of `groups` are the members that have already reported.
-    After the first report, do not wait for a member if its mysqld hangs or is running a CLONE.
-    A CLONE might never finish while the group is down. The failover restarts mysqld on those members."""
+    The keys of `groups` are the members that have already reported. If `groups` is not empty, the result
+    omits members whose mysqld hangs or is running a CLONE. The failover restarts mysqld on those members.
+    It cannot wait for a CLONE, because a CLONE might never finish while the group is down."""
 
     def is_busy(name: str) -> bool:
         report = view.report(state, name)

@@ -75,8 +75,8 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas that cannot log in to the primary because of `max_connections`.
 
     This is a deadlock: commits wait for these replicas, and each waiting commit keeps its connection.
-    A failover ends the deadlock. If no automatic failover can run, the policy `available` ends it instead:
-    commits stop waiting for these replicas. In that case, return []."""
+    A failover ends the deadlock. Return [] if no automatic failover can run and the policy is `available`.
+    That policy ends the deadlock without a failover: commits stop waiting for these replicas."""
     channels = {m: _channel_from(state, view, m, source=member) for m in state.sync_set if m != member}
     refused = [m for m, channel in channels.items() if channel and channel.finds_no_connection]
     lasts = min([view.waited_seconds, *(view.members[m].receiving_age for m in refused)]) >= GRACE_SECONDS
@@ -89,8 +89,8 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
 def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the primary `member` is certainly unreachable, so no timeout is needed.
 
-    Both must be true, because a controller restart also causes the first:
-    - The primary's controller has closed its connection to the Raft leader.
+    Two things must be true:
+    - The primary's controller has closed its connection to the Raft leader. A controller restart does this too.
     - At the same time, enough replicas lost their connection to the primary. They have not reconnected.
 
     Return False if the leader itself was recently frozen. A freeze of the leader's machine also closes
@@ -182,10 +182,10 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
 def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
     """Return the reason to delay a failover, or None if the failover may start now.
 
-    - The primary's mysqld is dead: wait only if a restart is probably quicker than a failover.
-    - The primary has lost transactions, or no replica gets its heartbeats: do not wait.
-    - Replicas still get heartbeats: if the primary's controller sends no reports, wait until its permission
-      to write expires. If the last failover had the same cause, also wait for `failover.cooldown`."""
+    If the primary's mysqld is dead, wait only when a restart is probably quicker than a failover.
+    If the primary has lost transactions, or no replica gets its heartbeats, do not wait.
+    Otherwise there are two reasons to wait. If the primary's controller is silent, wait until the primary's
+    permission to write expires. If the last failover had the same cause, wait for `failover.cooldown`."""
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
     witnesses = hearing(state, view)
@@ -227,7 +227,7 @@ def _is_far_behind(report: MemberReport) -> bool:
 
 
 def hearing(state: ClusterState, view: ClusterView) -> list[str]:
-    """Return the sync set's replicas that recently got the primary's data or heartbeat."""
+    """Return the replicas in `sync_set` that recently got data or a heartbeat from the primary."""
     replicas = [m for m in state.sync_set if m != state.primary and _speaks(state, view, m)]
     channels = {m: _channel_from(state, view, m, source=state.primary) for m in replicas}
     return [m for m, channel in channels.items() if channel and channel.hears(state.settings.deaf_seconds)]
@@ -339,8 +339,8 @@ def eligibility(state: ClusterState, view: ClusterView, pool: dict[str, MemberRe
 def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport], proof: Proof) -> Promote:
     """Return the command that promotes `target`, which must have every acknowledged write.
 
-    `pool` has the candidates' reports. A candidate that is not ahead of `target` may acknowledge new writes.
-    The command blocks replication for all remaining data members. Every later primary must have the target's GTIDs."""
+    `pool` has the candidates' reports. Only candidates that are not ahead of `target` are allowed to
+    replicate and acknowledge writes. Every later primary must have the target's GTIDs."""
     certificate = pool[target].holds
     sync_set = tuple(m for m, report in pool.items() if report.holds <= certificate)
     others = ", ".join(m for m in pool if m != target)
@@ -368,9 +368,9 @@ def _proofs(
 ) -> list[tuple[Proof, dict[str, MemberReport]]]:
     """Return the safe ways to promote a member now, each with its candidates (rule R3).
 
-    The caller uses the first way that has a suitable candidate. The best way comes first: enough replicas
-    have stopped receiving. The previous primary is then not needed, because the replicas have every
-    acknowledged write. In the other ways, the previous primary can also be a candidate."""
+    The caller uses the first way that has a suitable candidate. The first and best way is possible when
+    enough replicas have stopped receiving transactions. The replicas then have every acknowledged write, so
+    the previous primary is not needed. In the other ways, the previous primary can also be a candidate."""
     proofs = []
     replicas = {m: r for m, r in fenced.items() if m != state.previous_primary}
     if state.required_acks > 0 and len(replicas) >= max(state.fence_quorum(), 1):
@@ -385,10 +385,10 @@ def _proofs(
 def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     """Whether the previous primary's permission to accept writes (its lease) has surely ended.
 
-    Only `durability: async` needs this. The wait after BeginFailover has three parts:
+    Only `durability: async` needs this. After a failover begins, raftctl waits for the sum of three times:
     - One election timeout. During this time, an old leader without a majority can still grant a lease.
     - The duration of that lease.
-    - One more lease duration. A restarted controller waits for this time before it stops writes.
+    - One more lease duration. If the previous primary's controller restarts, writes can continue that long.
     The sum is multiplied by 1.25, because clocks may run at different speeds."""
     settings = state.settings
     down = view.report(state, state.previous_primary)
@@ -418,7 +418,7 @@ def _ineligible(
     if view.up(state, member) is None:
         return Refusal(Reason.NOT_REPORTING, f"{member} does not answer any more", member)
     if _cannot_apply(report):
-        return Refusal(Reason.APPLIER_STOPPED, f"the SQL thread of {member} has stopped: skip the error there", member)
+        return Refusal(Reason.APPLIER_STOPPED, f"an error stopped the SQL thread of {member}: skip that error", member)
     return None
 
 

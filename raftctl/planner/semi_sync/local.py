@@ -92,8 +92,8 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
 def _too_many_locked_out(state: ClusterState) -> bool:
     """Whether locked accounts leave too few replicas to acknowledge commits (policy `strict`).
 
-    A replica may have sent an acknowledgement just before its account was locked. So it is unsafe to rebuild
-    that replica while commits wait. To allow the rebuild, the caller ends the waiting commits with an error."""
+    If so, the caller ends the waiting commits with an error. Only then is it safe to rebuild a locked replica.
+    The replica may have acknowledged a waiting commit just before the lock, and a rebuild erases its copy."""
     able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
     strict = state.settings.durability_policy == "strict"
     return strict and bool(set(state.locked) & set(state.sync_set)) and len(able) < state.source_acks
@@ -343,9 +343,9 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
 def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
     """Whether this server was reinstalled, reset, or restored from older data.
 
-    The cluster records GTIDs that the server must have. This function checks whether they are missing.
-    After a crash, raftctl removes unacknowledged transactions, but never these GTIDs (rule R9).
-    A rebuild deletes all data, but raftctl first stops relying on this server to acknowledge writes."""
+    The check looks for missing GTIDs: the cluster records which GTIDs the server must have.
+    Crash recovery causes no false alarm: it removes unacknowledged transactions, never these GTIDs (R9).
+    A rebuild deletes all data. But before that, raftctl stops counting this server's acknowledgements."""
     if not state.primary and state.previous_primary == me:
         return not state.required_gtids <= seen.holds
     return state.lost_data(me, seen.holds) or _was_reset(state, seen)
@@ -355,8 +355,8 @@ def _was_reset(state: ClusterState, seen: MySQLObservation) -> bool:
     """Whether somebody ran `RESET BINARY LOGS AND GTIDS` on this replica.
 
     A reset empties gtid_executed, so later transactions can leave a gap. A gap at the start means a reset.
-    A gap like 6-8 in `1-5:9-12` may instead come from parallel replication before raftctl was installed.
-    The applier would fill that gap. So it means a reset only if a running applier is not filling any gap."""
+    A gap in the middle (`1-5:9-12`) can also come from parallel replication before raftctl was installed.
+    The applier would fill such gaps. So they mean a reset only if the applier runs but fills none of them."""
     executed, needed = seen.gtid_executed, state.required_gtids
     if needed and not needed & executed:
         return True

@@ -132,8 +132,8 @@ def _not_following(report: MemberReport) -> Refusal | None:
 def prepare_switchover(state: ClusterState, view: ClusterView) -> StopWrites | AbortSwitchover | list[Refusal]:
     """Decide whether a switchover stops writes now, waits, or aborts.
 
-    Before writes stop, the replicas in `state.early` should replicate from the future primary.
-    Wait up to PREPARE_SECONDS until they do. Abort if the future primary is unsuitable."""
+    Some replicas (`state.early`) change their source to the future primary before writes stop.
+    Wait up to PREPARE_SECONDS for these replicas. Abort if the future primary is unsuitable."""
     assert state.phase is Phase.PREPARING
     if refusal := unfit(state, view, state.target):
         return AbortSwitchover(based_on=state.version, why=refusal.text)

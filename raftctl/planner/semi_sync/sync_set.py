@@ -1,10 +1,10 @@
 """Change the sync set: the primary and the replicas that may acknowledge writes (rule R6).
 
 Removing a replica has two steps. `Lockout` makes the primary lock the replica's account and disconnect it.
-`ShrinkSyncSet` follows when `required_acks` other replicas hold everything that the primary had at the lockout.
+`ShrinkSyncSet` follows when enough other replicas (`required_acks`) have all that the primary had at that time.
 
 Adding has two steps too. `Admit` unlocks the account: the replica replicates, but does not acknowledge. `GrowSyncSet`
-follows when the replica has nearly caught up. Adding is always safe, because no acknowledged write loses a copy.
+follows when the replica has nearly caught up. Adding is always safe: it removes no copy of an acknowledged write.
 
 With the policy `available`, `ShrinkSyncSet` also lowers `required_acks`, and `ChangeAcks` raises it again later. While
 `required_acks` is 0, only the primary is known to hold everything, so no other member is promoted."""
@@ -103,10 +103,10 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
 
 
 def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether a replica that seems to be down probably still acknowledges writes.
+    """Guess whether a replica still acknowledges writes, although it seems to be down.
 
-    All must be true: writes need this replica; the primary counts enough semi-sync replicas; no commit hangs.
-    The count alone is not reliable. The primary can still count a replica 16 minutes after it lost power."""
+    True if writes need this replica, the primary reports enough connected replicas, and no commit hangs.
+    The reported number alone is not reliable: it can include a replica that lost power 16 minutes ago."""
     primary = view.members.get(state.primary)
     source = _observation(primary.report if primary else None)
     before = _observation(primary.earlier if primary else None)
@@ -138,8 +138,8 @@ def members_to_rebuild(state: ClusterState, view: ClusterView) -> list[str]:
 def _is_gone(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether commits are blocked and `member` has been down for GONE_SECONDS or more.
 
-    The delay leaves time for a reboot. An unreachable member may still be replicating, so the primary
-    must also report too few connected replicas.
+    The delay leaves time for a reboot. An unreachable member may still be replicating.
+    So commits count as blocked only if the primary reports that it does not have enough connected replicas.
     That report can be late: MySQL may list a dead replica as connected for 16 minutes."""
     seen, source = view.members.get(member), _observation(view.report(state, state.primary))
     away = min(seen.receiving_age if seen else float("inf"), view.listening_seconds)
@@ -198,9 +198,9 @@ def _leave_short(
 ) -> ShrinkSyncSet | None:
     """Stop relying on `leavers`, even though writes must then wait (policy `strict`).
 
-    The accounts of `leavers` are locked, and the other replicas are too few to acknowledge a write.
+    The accounts of `leavers` are locked, and too few other replicas remain to acknowledge a new write.
     So the primary's gtid_executed has all acknowledged writes. Every later primary must have these GTIDs.
-    Return None during a commit. That commit may be acknowledged already, but it may also be lost in a crash."""
+    Return None while a commit runs: we cannot tell whether it is acknowledged or could still be lost in a crash."""
     source = _observation(report)
     if source is None or report.source_acks != state.source_acks or source.gtid_owned:
         return None
@@ -216,9 +216,9 @@ def _leave_short(
 
 
 def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list[str]:
-    """Return the `members` that have all of the primary's older transactions on disk.
+    """Return the `members` that have caught up with the primary.
 
-    A transaction is older if it was written before the primary applied the current replication settings."""
+    They have on disk everything that the primary wrote before it applied the current replication settings."""
     seen = view.members[state.primary]
     source = _observation(seen.first or seen.report)
     if source is None:
@@ -261,8 +261,8 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
 def _has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the member holds what the primary had a moment ago.
 
-    Commits would not wait long for such a member. A limit on the number of missing transactions would not work: reports
-    are up to a second apart, and a primary may write thousands in that time."""
+    Commits would not wait long for such a member. Do not compare with the primary's newest report:
+    reports are up to a second apart, and a primary may write thousands of transactions in that time."""
     report, primary = view.up(state, member), view.members.get(state.primary)
     observation = _observation(report)
     source = _observation(primary.earlier or primary.report) if primary else None
