@@ -32,7 +32,7 @@ Changes = Annotated[
 @app.command("show")
 @with_options
 def show(options: Options) -> None:
-    """Show the cluster's current settings, and mark differences from the inventory.
+    """Show the current settings, and how they differ from the inventory.
 
     Example: raftctl config show"""
     from raftctl.cli.cluster import open_cluster

@@ -186,9 +186,9 @@ def kill(
 @app.command("stop")
 @with_options
 def stop(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
-    """Stop a host or one of its processes cleanly, until `sandbox start`.
+    """Stop a host or one of its processes cleanly.
 
-    If the host is the primary, another member takes over first.
+    If the host is the primary, another member takes over first. To start it again, use `sandbox start`.
 
     Example: raftctl sandbox stop /tmp/s db1"""
     _open(directory).stop(name, part.target)

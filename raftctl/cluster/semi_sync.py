@@ -39,7 +39,7 @@ def assert_invariants(state: ClusterState) -> None:
     assert set(state.sync_set) <= set(state.data_members), "`sync_set` contains only data members"
     assert (state.primary or state.previous_primary) in state.sync_set, "the primary is in `sync_set`"
     assert state.primary not in state.locked, "the primary's replication account is not locked"
-    assert all(m in state.sync_set and gtids <= state.required_gtids for m, gtids in state.held.items()), "members of S"
+    assert all(m in state.sync_set and gtids <= state.required_gtids for m, gtids in state.held.items()), state.held
     assert 0 <= state.required_acks <= state.source_acks, "the primary waits for the required acknowledgements"
     assert bool(state.early) == (state.phase is Phase.PREPARING), "`early` is set only in the phase PREPARING"
     if state.settings.durability_policy == "available":

@@ -1,7 +1,7 @@
 """The cluster state: what the Raft log has decided so far. Only `apply` changes it.
 
-The *sync set* (S in comments) is the primary and the replicas whose acknowledgements count. `required_acks` (k in
-comments) of these replicas must acknowledge each commit. A *locked-out* member cannot replicate: its account is locked.
+The *sync set* is the primary and the replicas whose acknowledgements count. `required_acks` says how many of these
+replicas must acknowledge each commit. A *locked-out* member cannot replicate: its account is locked.
 An *epoch* is the period of one primary. The *required GTIDs* are transactions that every later primary must have: at
 least those that the current primary had when it was promoted. ARCHITECTURE.md explains the rules R1, R2 and so on."""
 

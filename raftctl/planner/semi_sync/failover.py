@@ -418,7 +418,7 @@ def _ineligible(
     if view.up(state, member) is None:
         return Refusal(Reason.NOT_REPORTING, f"{member} does not answer any more", member)
     if _cannot_apply(report):
-        return Refusal(Reason.APPLIER_STOPPED, f"an error stopped the SQL thread of {member}: skip that error", member)
+        return Refusal(Reason.APPLIER_STOPPED, f"an error stopped the applier of {member}: skip that error", member)
     return None
 
 

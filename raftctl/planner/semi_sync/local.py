@@ -374,7 +374,7 @@ def _must_leave(why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa:
 
 def _stop_and_rebuild(state: ClusterState, me: str, seen: MySQLObservation, why: str) -> LocalPlan:
     if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
-        return LocalPlan((StopReceiver(),), note="stops the replication I/O thread before the rebuild")
+        return LocalPlan((StopReceiver(),), note="stops receiving transactions before the rebuild")
     return _rebuild(state, me, why)
 
 

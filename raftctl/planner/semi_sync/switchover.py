@@ -121,7 +121,7 @@ def _not_following(report: MemberReport) -> Refusal | None:
     if not channel.applier_running:
         return Refusal(
             Reason.APPLIER_STOPPED,
-            f"the SQL thread of {member} has stopped: {channel.applier_error or 'no error'}",
+            f"the applier of {member} has stopped: {channel.applier_error or 'no error'}",
             member,
         )
     if channel.apply_lag_seconds is not None and channel.apply_lag_seconds > LAG_SECONDS_MAX:
@@ -210,7 +210,7 @@ def steps_of_change(state: ClusterState, change: BeginSwitchover | BeginFailover
         )
     return (
         f"epoch {state.epoch + 1} begins: {state.primary} is fenced",
-        f"at least {state.fence_quorum()} semi-sync replicas stop their I/O thread and report their transactions",
+        f"at least {state.fence_quorum()} members of the sync set stop receiving and report their transactions",
         f"{change.target or 'the most advanced of them'} applies what it received and becomes writable",
         "the others follow it",
     )
