@@ -232,7 +232,7 @@ class ApiClient:
         """Send the request, and keep the connection if it can be used again. Raises CallError."""
         with contextlib.ExitStack() as undo:
             undo.callback(connection.close)
-            sock = connection.sock  # http.client drops it if the server announces that it will close
+            sock = connection.sock  # save it: http.client sets it to None if the server will close the connection
             sent = False
             try:
                 sock.settimeout(_left(deadline))

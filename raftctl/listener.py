@@ -23,12 +23,12 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-PLACES: Final = 128  # each may take 0.3 MB; two full ports stay far below the usual limit of 1024 descriptors
+PLACES: Final = 128  # connections per port, up to 0.3 MB each; two ports stay far below the usual 1024 descriptors
 PLACES_RESERVED: Final = 16
-PACE_SECONDS: Final = 0.005  # a handshake takes 1 to 2 ms
+PACE_SECONDS: Final = 0.005  # between the starts of two handshakes; one takes 1 to 2 ms
 OPEN_SECONDS: Final = 5.0
 SWEEP_SECONDS: Final = 1.0
-CLOSE_SECONDS: Final = 1.0  # for the other side to answer the end of TLS
+CLOSE_SECONDS: Final = 1.0  # how long to wait for the client to confirm the TLS shutdown
 BACKLOG: Final = 4096  # connections that wait in the kernel while the loop is busy; limited by net.core.somaxconn
 PAUSE_SECONDS: Final = 0.5
 _BATCH: Final = 32  # connections to accept before the loop does other work
@@ -130,7 +130,7 @@ class Listener:
                 accepted, address = self._listening.accept()
             except BlockingIOError:
                 return
-            except OSError as error:  # if nothing is exhausted, only this connection failed
+            except OSError as error:  # any error that is not in _EXHAUSTED affects only this connection
                 if error.errno in _EXHAUSTED:
                     self._loop.remove_reader(self._listening)
                     self._loop.call_later(PAUSE_SECONDS, self._accept_again)
@@ -179,7 +179,7 @@ class Listener:
         except BlockingIOError:
             self._loop.add_reader(incoming, self._look, incoming)
             return
-        except OSError:  # reset
+        except OSError:  # the client reset the connection
             pass
         if not incoming.spoke:
             incoming.close()
@@ -223,7 +223,7 @@ class Listener:
         if transport.get_extra_info("peercert"):
             incoming.authenticated = True
             self.know(incoming.host)
-            if context is not self.tls:  # its certificate may no longer be valid
+            if context is not self.tls:  # TLS files changed meanwhile: the client's certificate may now be invalid
                 transport.abort()
 
     # --- disconnecting --------------------------------------------------------------------------------

@@ -15,9 +15,9 @@ from raftctl.errors import UsageError
 FilePath = str | PathLike[str]
 
 _ROUNDS_MAX: Final = 10  # for a handshake in memory
-_NOT_YET_VALID: Final = 9  # X509_V_ERR_CERT_NOT_YET_VALID and _HAS_EXPIRED, also for the CA's certificate
+_NOT_YET_VALID: Final = 9  # OpenSSL's X509_V_ERR_* codes; these two can also refer to the CA's certificate
 _HAS_EXPIRED: Final = 10
-OPERATOR: Final = "raftctl operator"  # with a space: no member can have this name
+OPERATOR: Final = "raftctl operator"  # contains a space, so no member can have this name
 
 
 class Subject(NamedTuple):

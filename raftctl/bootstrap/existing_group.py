@@ -85,7 +85,7 @@ def find_group(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerFacts
         xcom_addresses={
             name: seen.settings["local_address"]
             for name, seen in inside.items()
-            if seen.settings.get("communication_stack", "XCOM") == "XCOM"  # MySQL before 8.0.27 has no other one
+            if seen.settings.get("communication_stack", "XCOM") == "XCOM"  # before MySQL 8.0.27, it is always XCOM
         },
     )
 
@@ -134,10 +134,10 @@ def take_over(conn: Connection, account: group.GroupAccount, *, is_xcom: bool) -
     for name in _SYNCED:
         conn.execute(f"SET GLOBAL {name} = 1")
     settings = {"start_on_boot": "OFF", "autorejoin_tries": "0", "bootstrap_group": "OFF"}
-    if is_xcom:  # the next start needs the same, also if it is in no option file
+    if is_xcom:  # persist the current ssl_mode: the next start needs it, and it may be in no option file
         settings["ssl_mode"] = str(conn.scalar("SELECT @@GLOBAL.group_replication_ssl_mode"))
     else:
-        settings["ssl_mode"] = "REQUIRED"  # the account needs TLS
+        settings["ssl_mode"] = "REQUIRED"  # the replication account needs TLS
     group.change_settings(conn, settings, timeout=_SECONDS)
     group.use_account(conn, account, timeout=_SECONDS)
 

@@ -53,7 +53,7 @@ Progress = Callable[[str], None]
 def wake(cluster: ClusterInventory, survivors: Sequence[str]) -> None:
     """Start the survivors' controllers, in case an interrupted `force-members` stopped them."""
     for name in survivors:
-        with contextlib.suppress(HostError):  # the probe reports it
+        with contextlib.suppress(HostError):  # `probe_survivors` reports this error later
             _start_controller(cluster.host(name))
 
 
@@ -85,7 +85,7 @@ def probe_survivors(cluster: ClusterInventory, survivors: Sequence[str]) -> dict
         late = [name for name in survivors if _is_incomplete(cluster.host(name), found[name])]
         if not late or time.monotonic() >= deadline:
             break
-        time.sleep(POLL_SECONDS)  # after a crash, mysqld starts late: it waits for a majority until a timeout
+        time.sleep(POLL_SECONDS)  # after a crash, the pre-start check delays mysqld while it waits for a majority
         found |= {name: _ask(cluster, cluster.host(name), secrets) for name in late}
     return found | {name: _with_logged_state(cluster.host(name), found[name]) for name in survivors}
 
@@ -118,13 +118,13 @@ def _with_logged_state(host: InventoryHost, found: SurvivorProbe) -> SurvivorPro
 def _is_incomplete(host: InventoryHost, found: SurvivorProbe) -> bool:
     if found.host_error or found.facts is None:
         return not found.host_error
-    asked_mysqld = found.mysql is not None and found.facts.report.mysql is not None  # we, and its controller
+    asked_mysqld = found.mysql is not None and found.facts.report.mysql is not None  # by the CLI and the controller
     return host.has_mysql and not asked_mysqld
 
 
 def _ask(cluster: ClusterInventory, host: InventoryHost, secrets: Secrets) -> SurvivorProbe:
     probe = SurvivorProbe(host_error=_host_error(host))
-    # do not wait again for a host that SSH does not reach
+    # If SSH does not reach the host, ask the controller only directly, to avoid a second SSH timeout.
     api = ApiClient.from_directory(cluster.credentials) if probe.host_error else api_of(cluster)
     try:
         facts = api.get(host.member, "/v1/member", ASK_SECONDS, MemberFacts)
@@ -177,7 +177,7 @@ def force(
     """Carry out the plan and wait until the new primary is writable. Raises RaftctlError."""
     with own_files.exclusive(cluster.credentials):
         survivors = [cluster.host(name) for name in plan.survivors]
-        stopped = [*survivors]  # they start again, also after a failure
+        stopped = [*survivors]  # hosts whose controllers must be started again, even after a failure
         progress(f"stopping the controllers of {', '.join(plan.survivors)}")
         try:
             for host in survivors:
@@ -187,7 +187,7 @@ def force(
             for name in plan.fence:
                 progress(f"fencing {name}")
                 host = cluster.host(name)
-                if _has_controller(host):  # if not, it was installed again
+                if _has_controller(host):  # a reinstalled host has no controller
                     stopped.append(host)
                     _hold_controller(host)
                 if host.has_mysql:
@@ -285,13 +285,13 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
     try:
         # The donor goes first, so that one full log remains after any failure.
         answer = run_on_host(donor, "become-sole-voter", data=to_json(command))
-        end = _decode_end(answer)  # an earlier attempt may have begun this log
+        end = _decode_end(answer)  # use the actual result: an earlier attempt may already have changed the log
         _start_controller(donor)
         hint = "repair the failed hosts, then run the same command again. See `raftctl status` for the other hosts"
         on_all(join, others)
     except (HostError, KeyboardInterrupt) as error:
         with contextlib.suppress(HostError):
-            _start_controller(donor)  # it may have the new log
+            _start_controller(donor)  # the donor may already have the new log
         names = ", ".join(stopped)
         state = f". The controllers of {names} stay stopped, and their mysqlds accept no writes" if names else ""
         raise HostError(f"{str(error) or 'interrupted'}{state}", hint=hint) from error
@@ -351,7 +351,7 @@ def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
         f"stop the controllers of {', '.join(plan.survivors)}",
         *(f"kill the mysqld and the controller of {name}. It returns as a new member" for name in plan.fence),
         *([f"restart the mysqlds of {', '.join(plan.survivors)}: the old MySQL group ends"] * in_group),
-        f"continue the cluster from the newest Raft log of the remaining members",
+        "continue the cluster from the newest Raft log of the remaining members",
         f"make {plan.target} the primary in epoch {plan.epoch}"
         + (
             "; it starts a new MySQL group and accepts writes"

@@ -98,13 +98,13 @@ def initialize(
         was_writable = not conn.scalar("SELECT @@GLOBAL.super_read_only")
         was_open = not conn.scalar("SELECT @@GLOBAL.read_only")
         try:
-            # A failover could lose a later write: the entry would not list it, and no replica acknowledges it yet.
+            # Stop writes first. A failover could lose a write that is not in the entry: no replica acknowledges it yet.
             _refuse_writes(conn, primary, timeout=timeout)
             command = _first_entry(cluster, conn, primary=primary, by=by)
             api.post(cluster.members(), "/v1/commands/init", command, timeout)
         except RefusedError:
-            # The entry is certainly not committed, so no controller will make the server writable. After any other
-            # error, it may be committed.
+            # The entry is certainly not committed, so no controller will make the server writable: do it here.
+            # After any other error, the entry may be committed, so the server must stay read-only.
             if was_writable:
                 conn.execute("SET GLOBAL super_read_only = OFF")
             if was_open:
@@ -142,7 +142,7 @@ def adopt(
         members=kept_priorities(command.members, group),
         settings=kept_settings(cluster, group),
         sync_set=group.members,
-        required_acks=0,  # the log derives it from the members
+        required_acks=0,  # ignored for a group: the state machine computes it from the members
         adopts_group=True,
         xcom_addresses=group.xcom_addresses,
     )

@@ -29,11 +29,11 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
     host: InventoryHost
     system: SystemPlan
     admin_account: bool  # create raftctl's own MySQL account; the controllers create the others
-    files: tuple[HostFile, ...]  # the configuration is last: once it exists, a sandbox starts the controller
+    files: tuple[HostFile, ...]  # the configuration file is last: in a sandbox, the controller starts once it exists
     start: bool  # start the controller
     restart: bool  # restart the running controller
     reopen: bool = False  # applications write to this mysqld: make it writable again after its restart
-    server_id: int | None = None  # the new one to set at run time; None if it stays, or a restart sets it
+    server_id: int | None = None  # server_id to set at run time; None if it does not change, or a restart sets it
 
     @property
     def changes(self) -> list[str]:

@@ -35,7 +35,7 @@ from raftctl.mysql.replication import stop_replica
 from raftctl.planner.engines import rules_for
 
 _FILES_SECONDS: Final = 30.0
-_REPORT_SECONDS: Final = 3.0  # time for several reports of the primary
+_REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
 
 
 class Newcomer:
@@ -150,14 +150,14 @@ def remove_old_controller(host: InventoryHost, *, runs: bool) -> None:
         stop_units(host)
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
-    # Somebody may still need the saved transactions.
+    # Keep the saved transactions, because somebody may still need them. Also keep the mark of an incomplete CLONE.
     kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", rebuild_mark.FILE]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
     machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=_FILES_SECONDS)
-    # Nobody has watched a CLONE that had begun. An empty mark means: repeat it.
+    # No controller saw whether that CLONE succeeded. An empty mark makes the new controller repeat the CLONE.
     the_mark = ["-maxdepth", "1", "-name", rebuild_mark.FILE]
     machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=_FILES_SECONDS)
-    services.unmask(Unit.CONTROLLER, timeout=CALL_SECONDS)  # `force-members` may have left it stopped
+    services.unmask(Unit.CONTROLLER, timeout=CALL_SECONDS)  # `force-members` may have left the unit masked
 
 
 def retire(cluster: ClusterInventory, name: str) -> None:

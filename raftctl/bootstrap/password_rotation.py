@@ -41,7 +41,7 @@ from raftctl.secret import fingerprint
 Progress = Callable[[str], None]
 
 TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new passwords
-VERSION_SECONDS: Final = 5.0  # for a watchdog that has just started to report its secrets
+VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
 
 
 def plan_passwords(cluster: ClusterInventory) -> list[str]:
@@ -116,7 +116,7 @@ class _PasswordRotation:
         """Add the new passwords to every mysqld (step 2) and save them in secrets.json."""
         for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
             if _can_log_in(host, new):
-                continue  # done already: a second time would drop the old passwords
+                continue  # already done; adding the new passwords again would drop the old ones
             self._progress(f"{host.name}: adding the new passwords")
             with log_in(own_endpoint(host, old)) as conn:
                 add_passwords(conn, {user: new.password(user, uid) for user, uid in self._users.items()})

@@ -36,7 +36,7 @@ class FirstPrimary(msgspec.Struct, frozen=True):
     why: str
     seeds: tuple[str, ...] = ()
     resets: tuple[str, ...] = ()
-    group: ExistingGroup | None = None  # the working MySQL group that it is the primary of
+    group: ExistingGroup | None = None  # the running MySQL group, if this server is already its primary
 
 
 def read_sources_last(servers: Mapping[str, ServerFacts], read: Callable[[str], GTIDSet]) -> dict[str, ServerFacts]:

@@ -106,7 +106,7 @@ class _Bootstrap:
         self._admin_password = admin_secret(cluster.admin)
         self._credentials, self._new_files = own_files.prepare(cluster.credentials, cluster.name, now=self._now)
         self._known: Mapping[str, Member] = {}
-        self._settings: Settings | None = None  # of a running cluster
+        self._settings: Settings | None = None  # the running cluster's settings; None for a new cluster
         self._is_blocked = False  # a dry run cannot ask the controllers, because their certificates have expired
         self._report = BootstrapReport(cluster=cluster.name, dry_run=dry_run)
 
@@ -121,11 +121,11 @@ class _Bootstrap:
         if state is None:
             require_odd_number(self._cluster)
             if self._report.dry_run or not configured_members(facts.values()):
-                first = self._choose(facts)  # if this is impossible, refuse before any change
+                first = self._choose(facts)  # if no server can be the primary, refuse before any change
         members = with_uids(self._cluster.members(), self._known)
         new = [found for found in facts.values() if found.is_new]
         for found in new:
-            found.controller_active = False  # one that still runs is removed first
+            found.controller_active = False  # `remove_old_controller` first stops any controller that still runs
             self._note([f"{found.name}: log of its former cluster deleted"] if found.has_log else [])
         plans = [
             plan_host(
@@ -308,7 +308,7 @@ class _Bootstrap:
         """Let the controllers take over a running MySQL group."""
         secrets = self._credentials.secrets
         members = [self._cluster.host(name) for name in group.members]
-        for host in members:  # each needs all accounts before any member uses its own
+        for host in members:  # all accounts must exist on every member before any member switches to its own account
             formation.create_replication_accounts(own_endpoint(host, secrets), self._cluster, secrets)
         for host in members:
             self._progress(f"{host.name}: preparing Group Replication to be managed by raftctl")

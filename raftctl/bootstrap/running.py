@@ -87,7 +87,7 @@ def check_configured(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
     new = [name for name, found in facts.items() if found.config is None]
     if not new:
         return
-    # Without a majority, a restarted controller does not know the state. But its log shows whether the cluster worked.
+    # Without a majority, a restarted controller has no state. But its Raft log shows if the cluster was initialized.
     old = [
         name
         for name, found in facts.items()
@@ -157,7 +157,7 @@ def ineffective_settings(cluster: ClusterInventory, state: ClusterState) -> list
     lines: list[str] = []
     for owner, listed, running in pairs:
         new, old = msgspec.to_builtins(listed), msgspec.to_builtins(running)
-        new.pop("uid", None)  # the inventory has none
+        new.pop("uid", None)  # the inventory has no uids
         lines += [
             f"{owner}{name} stays {old[name]!r}: {value!r} in the inventory has no effect"
             for name, value in new.items()

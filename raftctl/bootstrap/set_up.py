@@ -56,7 +56,7 @@ def set_up(
     if plan.restart:
         reach(plan.host).write_file(HostLayout(plan.host.directory).restart_pending, b"", mode=0o600)
     if plan.system.restart_mysqld:
-        with log_in(admin) as conn:  # persisted settings override all option files
+        with log_in(admin) as conn:  # RESET PERSIST for NEVER_PERSISTED: persisted values override all option files
             rows = conn.query("SELECT VARIABLE_NAME AS name FROM performance_schema.persisted_variables")
             kept_settings.restore(conn, (), [row["name"] for row in rows], timeout=CALL_SECONDS)
     system.apply(plan.host, plan.system, progress=step)
@@ -65,7 +65,7 @@ def set_up(
             try:
                 facts = mysql_facts(conn, is_admin=True, own_account=False)
             finally:
-                if plan.reopen:  # whatever else fails, applications can write again
+                if plan.reopen:  # let applications write again, even if reading the facts failed
                     conn.execute("SET GLOBAL read_only = OFF")  # this also turns off super_read_only
         # the DBA's own option files override raftctl's if mysqld reads them later
         if findings := wrong_configuration(plan.host, facts, in_group=in_group):

@@ -15,7 +15,7 @@ from raftctl.errors import RaftctlError
 T = TypeVar("T")
 
 CALL_SECONDS: Final = 2.0  # for one answer of a controller
-FIRST_CALL_SECONDS: Final = 15.0  # for the first one, which may include a login through SSH
+FIRST_CALL_SECONDS: Final = 15.0  # for the first answer, which may include an SSH login
 POLL_SECONDS: Final = 0.1
 
 

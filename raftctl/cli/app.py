@@ -24,7 +24,7 @@ def _write_parameters(command: Any, ctx: Any, formatter: Any) -> None:
             sections["Arguments"].append((parameter.metavar, parameter.help or ""))
         else:
             names, text = record
-            text = re.sub(r"; x>=\d+(?=])| \[x>=\d+]", "", " ".join(text.split()))  # click's way to show a minimum
+            text = re.sub(r"; x>=\d+(?=])| \[x>=\d+]", "", " ".join(text.split()))  # remove click's note on the minimum
             text = re.sub(r"(?<!\.)\. (\[default: [^]]*])$", r" \1.", text)
             sections[getattr(parameter, "rich_help_panel", None) or "Options"].append((names, text))
     for title, rows in sections.items():

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from raftctl.cluster.status_model import ClusterStatus
 
 CHANGE_SECONDS = 60.0  # for the whole change, unless --timeout says otherwise
-POLL_SECONDS = 0.1  # most changes are done by then; each question takes processor time from the change itself
+POLL_SECONDS = 0.1  # most changes finish within this time; faster polling would take CPU time from the change
 
 Target = Annotated[
     str | None,

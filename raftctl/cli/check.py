@@ -86,7 +86,7 @@ def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list
         raise UsageError(f"unknown topic {topic}: use {CHECKS}")
     limits = {"warning": Range.parse(warning), "critical": Range.parse(critical)}
     clusters = status_of_all(options)()
-    if len(clusters) == 1 and clusters[0].unasked:  # of several, one must not hide the state of the others
+    if len(clusters) == 1 and clusters[0].unasked:  # with several clusters, one error must not hide the other results
         raise UsageError(clusters[0].unasked)
     found = [judge(status, Topic(topic), **limits) for status in clusters]
     return sorted(found, key=lambda verdict: -verdict.level)

@@ -27,9 +27,9 @@ from raftctl.errors import NoQuorumError, UsageError
 from raftctl.hosts.api_dial import dial_from_host
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 
-_ROUNDS = 3  # rounds of requests at most: members of the inventory, members that only the log knows, MySQL
+_ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, members only in the Raft log, mysqlds
 MEMBER_SECONDS = 1.0  # for each round, unless --timeout says otherwise
-PATIENT_SECONDS = 12.0  # for all rounds, before a change is refused for want of a quorum
+PATIENT_SECONDS = 12.0  # total time for the second attempt, before raftctl refuses a change because there is no quorum
 SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _CLUSTERS_AT_ONCE = 16  # with more, this machine's own TLS work takes longer than MEMBER_SECONDS
 
@@ -69,7 +69,7 @@ class Cluster:
             if any(isinstance(answer, MemberFacts) for answer in answers.values()):
                 self.api = way
                 break
-        else:  # no controller answered: prefer the way by which a mysqld did
+        else:  # no controller answered: prefer the route (direct or SSH) on which a mysqld answered
             way, answers = min(found, key=lambda one: all(isinstance(answer, str) for answer in one[1].values()))
         via = dict.fromkeys(answers, "ssh") if way is self._tunnelled else {}
         return build_status(members=members, answers=answers, now_via=via, cluster=self.name)
@@ -83,7 +83,7 @@ class Cluster:
         if self.via is Via.DIRECT:
             return self.status(timeout)
         for way in self._ways(None):
-            way.keeps = False  # open connections to hundreds of clusters would use up this process's descriptors
+            way.keeps = False  # keeping connections to hundreds of clusters open would use up the file descriptors
         began, members = time.monotonic(), self.inventory.members()
         seconds = self._round_seconds(self.api, timeout, len(self._ways(timeout)))
         first = dict(list(members.items())[:1])
@@ -147,7 +147,7 @@ class Cluster:
         members, deadline = self.in_order(now), time.monotonic() + timeout
         *ways, last = self._ways(timeout)
         for way in ways:
-            with contextlib.suppress(NoQuorumError):  # nothing was done
+            with contextlib.suppress(NoQuorumError):  # the request changed nothing, so try the next route
                 return way.post(members, path, body, timeout)
         return last.post(members, path, body, max(MEMBER_SECONDS, deadline - time.monotonic()))
 
@@ -278,6 +278,6 @@ def requester() -> str:
     """Return user@host for the history. With sudo, `user` is the one who called sudo."""
     try:
         user = os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):  # a uid without a name
+    except (KeyError, OSError):  # the uid has no user name
         user = str(os.getuid())
     return f"{user}@{socket.gethostname()}"

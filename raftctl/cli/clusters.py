@@ -97,7 +97,7 @@ def _own_cluster(path: Path) -> OwnCluster:
         path=path,
         api=config.api,
         hosts=tuple(_host(member, config) for member in config.peers.values()),
-        engine=Engine.SEMI_SYNC,  # nothing that only reads asks for the engine or the settings here: the log has them
+        engine=Engine.SEMI_SYNC,  # placeholder, like `settings`: read-only commands take both from the Raft log
         settings=Settings(),
         log_batch_size=config.raft.log_batch_size,
         monitoring=config.monitoring,

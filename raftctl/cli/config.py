@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
 
 DECISION_SECONDS = 10.0
-MEMBER_SECONDS = 3.0  # for a member that may be down
+MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
 UNCHANGED = "nothing to do: the cluster already uses these settings"
 
 Changes = Annotated[

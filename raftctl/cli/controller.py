@@ -33,7 +33,7 @@ def pre_start(config: Config) -> None:
     PROGRAMS["pre-start"](config)
 
 
-@app.command("guard", hidden=True)  # the old name
+@app.command("guard", hidden=True)  # the former name of `watchdog`
 @app.command("watchdog")
 def watchdog(config: Config) -> None:
     """Run the watchdog, which fences mysqld if the controller fails."""

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from raftctl.sandbox.writer import Writer
 
 WAIT_SECONDS = 60.0
-PATIENCE_SECONDS = 10.0  # for one write on a busy disk
-ROWS_BETWEEN = 100  # between two events
+PATIENCE_SECONDS = 10.0  # timeout for one write, long enough for a busy disk
+ROWS_BETWEEN = 100  # rows to write between two steps of the demo
 LOG_LINES = 100
 
 

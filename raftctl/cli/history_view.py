@@ -25,7 +25,7 @@ _COLUMNS = (
 )
 _BEGINS = ("begin-failover", "begin-switchover", "stop-writes")
 _STEPS = ("promote", "opened", "rejoined", "first-write", "complete-promotion")
-_MEANING = {  # of entries that need no reason
+_MEANING = {  # text for the WHY column if the entry has no reason of its own
     "init-cluster": "the cluster begins",
     "learn-certificate": "its certificate is known",
     "opened": "accepts writes",
@@ -50,7 +50,7 @@ class TimedEntry(HistoryEntry, frozen=True):
 
 def timed(entries: Sequence[HistoryEntry]) -> list[TimedEntry]:
     """Add the UTC time to each entry, and the elapsed seconds (see `TimedEntry`)."""
-    # A switchover may begin while the old primary still accepts writes.
+    # A switchover may begin while the old primary still accepts writes. So start at the entry that leaves no primary.
     began = {entry.epoch: entry.at_ms for entry in entries if entry.kind in _BEGINS and not entry.after}
     return [
         TimedEntry(**msgspec.structs.asdict(entry), at=_utc(entry.at_ms), seconds=_since(began.get(entry.epoch), entry))

@@ -50,7 +50,7 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
 
     cluster = known_cluster(options)
     hosts = [cluster.host(name) for name in dict.fromkeys(names)] if names else list(cluster.hosts)
-    if isinstance(cluster, OwnCluster):  # without the inventory nobody knows how to log in to the others
+    if isinstance(cluster, OwnCluster):  # without the inventory, raftctl cannot log in to the other hosts
         hosts = [host for host in hosts if host.connection is ConnectionType.LOCAL] or hosts
         typer.echo(f"showing only {hosts[0].name}: raftctl needs the inventory to reach other hosts", err=True)
     timeout = options.timeout or READ_SECONDS

@@ -116,7 +116,7 @@ def add(
     request = _Request(options, "add", AddRequest(member=member))
     with settled(request.cluster.inventory.credentials):
         joins = _set_up(request, force_rebuild, dry_run=dry_run, yes=yes)
-    if joins:  # without the lock: if the majority is lost now, the copy cannot end, and `force-members` must work
+    if joins:  # the lock is released: if the majority is lost, this wait hangs, and `force-members` needs the lock
         request.wait(lambda s: name not in s.joining, lambda s: name in s.members, SEEDING_SECONDS)
         request.report(f"{name} is now a member of {request.cluster.name}")
 
@@ -131,7 +131,7 @@ def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) 
     request.check_passwords()
     resumes = name in request.state().joining
     if not resumes:
-        request.plan()  # if the cluster refuses, do so before checking the host
+        request.plan()  # raises if the cluster refuses the member, so that the host is not checked for nothing
     try:
         newcomer = _look(request, force_rebuild)
     except PreflightError as error:

@@ -13,7 +13,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.status_model import ClusterStatus, IssueCode, MemberRow
 from raftctl.errors import UsageError
 
-TEXTS_MAX = 3  # a pager shows one line
+TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
 
 
 class Level(enum.IntEnum):

@@ -25,7 +25,7 @@ import typer
 from raftctl.cli.app import COMMON
 from raftctl.cli.completion import clusters
 
-CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; typer has had click in different places
+CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its module depends on the typer version
 
 
 class Output(enum.StrEnum):
@@ -38,7 +38,7 @@ class Output(enum.StrEnum):
 class Via(enum.StrEnum):
     """How to reach the members."""
 
-    AUTO = "auto"  # the API, and MySQL where a controller does not answer; both through SSH if none answers directly
+    AUTO = "auto"  # the API, then MySQL if a controller does not answer; through SSH if no controller answers directly
     API = "api"
     DIRECT = "direct"
     SSH = "ssh"

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 DECISION_SECONDS = 10.0
 
-Yes = Annotated[bool, typer.Option("--yes", "-y", hidden=True)]  # like other changes, though this one never asks
+Yes = Annotated[bool, typer.Option("--yes", "-y", hidden=True)]  # accepted for consistency; these commands never ask
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Reason, shown in status and history.")]
 
 

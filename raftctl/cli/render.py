@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _GAP = 2  # blanks between columns
 _UNLIMITED = 10_000
-_WRAPPED_MIN = 22  # characters that a column of running text keeps
+_WRAPPED_MIN = 22  # minimum width of a column whose text wraps, in characters
 
 
 @dataclasses.dataclass(frozen=True)

@@ -40,7 +40,7 @@ class Part(enum.StrEnum):
     MYSQLD = "mysqld"
     CONTROLLER = "controller"
     WATCHDOG = "watchdog"
-    GUARD = "guard"  # the old name
+    GUARD = "guard"  # the former name of `watchdog`
     HOST = "host"
 
     @property

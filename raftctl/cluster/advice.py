@@ -8,7 +8,7 @@ from raftctl.cluster.status_model import Issue, IssueCode, Quorum
 
 _LOGS: Final = "see `raftctl logs {member}`"
 
-# "{member}" stands for the member's name. "" if the issue's own text says what to do.
+# "{member}" stands for the member's name. The advice is "" if the issue's own text says what to do.
 ADVICE: Final = {
     IssueCode.MEMBER_UNREACHABLE: f"check that its host is up and raftctl-controller.service runs there; {_LOGS}",
     IssueCode.NO_QUORUM: "start the missing hosts or their controllers. If they are permanently lost, see "

@@ -19,7 +19,7 @@ from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEn
 
 replace = msgspec.structs.replace
 Handler = Callable[[ClusterState, Any], ClusterState | Rejection]
-CERTIFICATE_BYTES_MAX = 16384  # every member keeps it in memory
+CERTIFICATE_BYTES_MAX = 16384  # limited, because every member keeps all certificates in memory
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -130,7 +130,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         leaving="",  # membership changes from before the disaster must be requested again
         retiring=(),
         rebuilds={},
-        xcom_addresses={},  # of the lost MySQL group
+        xcom_addresses={},  # these addresses belonged to the lost MySQL group
     )
 
 
@@ -142,7 +142,7 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return Rejection.WRONG_PHASE
     if command.settings == state.settings:
         return Rejection.NOTHING_TO_DO
-    # the times are also in each controller's own configuration, and the name belongs to the running group
+    # Both times are also in each controller's own configuration, and the running MySQL group uses `group_name`.
     fixed = ("election_timeout", "heartbeat_interval", "group_name")
     if any(getattr(command.settings, name) != getattr(state.settings, name) for name in fixed):
         return Rejection.INVALID_SETTINGS

@@ -24,9 +24,9 @@ class Cause(enum.StrEnum):
     WRITES_LOST = "writes-lost"  # the primary lacks transactions that it had
     REQUESTED = "requested"  # by an operator
     GROUP_LOST = "group-lost"  # no member of the MySQL group can commit (engine `group`)
-    LAST_OF_TWO = "last-of-two"  # one of the two members of a MySQL group is lost; the target goes on alone
-    LAST_PRIMARY = "last-primary"  # the same, and the target is the primary: it founds the group again
-    PROMOTION_STUCK = "promotion-stuck"  # the target does not finish applying, but another member has
+    LAST_OF_TWO = "last-of-two"  # one of the two members of a MySQL group is lost; the survivor continues alone
+    LAST_PRIMARY = "last-primary"  # like LAST_OF_TWO, but the survivor is the primary: it founds a new group
+    PROMOTION_STUCK = "promotion-stuck"  # the new primary takes too long to apply its relay log or to start the group
 
 
 class Proof(enum.StrEnum):
@@ -34,7 +34,7 @@ class Proof(enum.StrEnum):
 
     REPLICAS_FENCED = "replicas-fenced"  # enough replicas of the sync set stopped receiving from the old primary
     PRIMARY_FENCED = "primary-fenced"  # the previous primary is read-only, runs no commit, and reported its GTIDs
-    ASYNC_MAJORITY = "async-majority"  # no proof exists: the most advanced of a majority, after the lease ended
+    ASYNC_MAJORITY = "async-majority"  # no proof: wait until the lease ends, take the most advanced of a majority
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, tag_field="command"):
@@ -61,14 +61,14 @@ class InitCluster(Command, frozen=True, kw_only=True, tag="init-cluster"):
     required_gtids: GTIDSet
     sync_set: tuple[str, ...]
     required_acks: int
-    adopts_group: bool = False  # `sync_set` is a MySQL group that works already
+    adopts_group: bool = False  # the members in `sync_set` already form a running MySQL group
     xcom_addresses: dict[str, str] = {}  # see ClusterState
 
 
 class BeginFailover(Decision, frozen=True, kw_only=True, tag="begin-failover"):
     cause: Cause
     why: str = ""
-    target: str = ""  # the operator's choice; the planner follows it only if that member holds everything
+    target: str = ""  # the preferred new primary; it is chosen only if it lacks no transaction
 
 
 class BeginSwitchover(Decision, frozen=True, kw_only=True, tag="begin-switchover"):

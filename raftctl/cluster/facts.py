@@ -60,7 +60,7 @@ class RaftFacts(msgspec.Struct, frozen=True):
     commit_index: int
     applied_index: int
     log_index: int
-    voters: tuple[str, ...] = ()  # of the configuration in force on this member
+    voters: tuple[str, ...] = ()  # from the Raft configuration that this member uses now
     learners: tuple[str, ...] = ()
 
 
@@ -105,7 +105,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     unanswered_seconds: float = 0.0
     hears_primary: bool = False
     mysql: MySQLFacts | None = None  # None on a witness
-    note: str = ""  # one line for people: what it does now or what stops it
+    note: str = ""  # one line for the operator: what the controller does now, or what blocks it
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -138,7 +138,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `primary_held`: the GTIDs on the primary's disk, according to its last report to this member."""
 
     node: str
-    version: str  # of raftctl
+    version: str  # raftctl's version
     raft: RaftFacts
     report: MemberReport
     state: ClusterState
@@ -146,7 +146,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     quorum_contact_seconds: float | None = None
     primary_held: GTIDSet = GTIDSet()
     password_in_use: bool = True  # replication uses the member's current password
-    secrets: str = ""  # fingerprint of the secrets in use; "" if its version does not report it
-    watchdog_secrets: str = ""  # the same for the secrets that its watchdog uses; "" also without a watchdog
-    certificate: CertificateFacts | None = None  # None: its own authorities do not accept it
-    held_back: tuple[str, ...] = ()  # leader only: why its next steps wait
+    secrets: str = ""  # fingerprint of the controller's secrets; "" if its raftctl version does not report it
+    watchdog_secrets: str = ""  # fingerprint of the watchdog's secrets; "" if unknown or if there is no watchdog
+    certificate: CertificateFacts | None = None  # None if the controller's trusted authorities do not accept it
+    held_back: tuple[str, ...] = ()  # leader only: the reasons why its next steps must wait

@@ -24,7 +24,7 @@ from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
 replace = msgspec.structs.replace
-_NAMESPACE: Final = uuid.UUID("5ad2e1c5-3b0e-4c51-9b0c-6f1f5ab0a6c4")  # of the names of groups
+_NAMESPACE: Final = uuid.UUID("5ad2e1c5-3b0e-4c51-9b0c-6f1f5ab0a6c4")  # for generating the names of MySQL groups
 
 
 def name_of_group(state: ClusterState, cluster_id: str) -> str:

@@ -36,18 +36,18 @@ class GroupView(msgspec.Struct, frozen=True):
     The server notices the loss of another member only after 5 to 6 seconds. Outside a group, `members` is empty."""
 
     server_uuid: str
-    view_id: str = ""  # MySQL's id for this set of members, as FOUNDING:CHANGES; "" outside a group
+    view_id: str = ""  # MySQL's id for this set of members, as GROUP_START:CHANGE_COUNTER; "" outside a group
     members: tuple[GroupMember, ...] = ()
     certifier_queue: int = 0  # transactions that wait for the check for conflicts
     applier_queue: int = 0  # transactions of other members that are not applied yet
-    apply_lag_seconds: float = 0.0  # age of the oldest transaction that it applies now; 0 if there is none
+    apply_lag_seconds: float = 0.0  # age of the oldest transaction that is being applied; 0 if there is none
     conflicts: int = 0  # transactions refused because of a conflict, since this member joined
     gtid_received: GTIDSet = GTIDSet()
-    settings: dict[str, str] = {}  # of this server, without `group_replication_`
+    settings: dict[str, str] = {}  # this server's `group_replication_*` variables, named without that prefix
     applier_errors: tuple[int, ...] = ()  # codes of the errors with which this server's applier has stopped
-    # Only read on a primary that reaches all members:
-    waiting_commits: int = 0  # that have been waiting for 2 seconds or more
-    waiting_probes: int = 0  # those of them that are empty transactions, see FlushPendingAcks
+    # The next two fields are read only on a primary that reaches all members.
+    waiting_commits: int = 0  # commits that have been waiting for 2 seconds or more
+    waiting_probes: int = 0  # empty test transactions (FlushPendingAcks) that have been waiting as long
 
     @property
     def state(self) -> GroupState:

@@ -69,7 +69,7 @@ class GTIDSet:
 
     @classmethod
     def _from_spans(cls, spans: dict[tuple[str, str], _Spans]) -> GTIDSet:
-        result = cls.__new__(cls)  # __init__ would only sort nothing
+        result = cls.__new__(cls)  # skip __init__ to save time: `_spans` is set below
         result._spans = {source: spans[source] for source in sorted(spans) if spans[source]}
         return result
 
@@ -198,7 +198,7 @@ def _clip(text: str) -> str:
 
 
 def _coalesce(spans: list[tuple[int, int]]) -> _Spans:
-    spans.sort()  # linear time: the input is two sorted runs
+    spans.sort()  # takes linear time for a union, whose input is two sorted lists
     result: list[tuple[int, int]] = []
     first, end = spans[0]
     for next_first, next_end in spans:
@@ -226,7 +226,7 @@ def _subtract(minuend: _Spans, subtrahend: _Spans) -> _Spans:
             probe += 1
         if first < end:
             result.append((first, end))
-        at = max(at, probe - 1)  # the last hole may reach into the next span
+        at = max(at, probe - 1)  # the last subtracted span may also overlap the next span of `minuend`
     return tuple(result)
 
 

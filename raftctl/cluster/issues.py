@@ -12,7 +12,7 @@ from raftctl.cluster.status_model import Issue, IssueCode, MemberRow, MySQLRow, 
 
 LAG_WARNING_SECONDS = 10.0
 CERTIFICATE_WARNING_DAYS = 90.0
-NOT_ASKED = "it was not asked"  # instead of a controller's error
+NOT_ASKED = "it was not asked"  # the error text for a controller that was not asked
 
 _BY_STATE = {
     MySQLState.DOWN: (IssueCode.MYSQLD_DOWN, "mysqld is not running"),
@@ -38,7 +38,7 @@ def find_issues(
         *_quorum_issues(rows, quorum, errors, heard),
         *_writable_issues(rows),
         *_authority_issue(rows),
-        # Controllers that have just started know no state until a leader tells them what their log has committed.
+        # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
         *(
             _cluster_issues(state, rows, heard)
             if state and (quorum.ok or state.phase is not Phase.UNINITIALIZED)
@@ -74,7 +74,7 @@ def _quorum_issues(
 
 def _writable_issues(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
     writable = {row.name: row.mysql.group for row in rows if row.mysql is not None and row.mysql.writable}
-    # A group may have several primaries. But somebody may also have opened a secondary.
+    # All primaries of one multi-primary group count as one. A secondary that somebody made writable counts separately.
     if len({group.view if group and group.role == "primary" else name for name, group in writable.items()}) > 1:
         yield Issue(IssueCode.TWO_WRITABLE, None, f"several members are writable: {', '.join(writable)}")
 

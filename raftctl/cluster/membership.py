@@ -160,7 +160,7 @@ def _set_member(state: ClusterState, command: c.SetMember) -> ClusterState | Rej
 
 def _change_role(state: ClusterState, member: Member, role: MemberRole) -> ClusterState | Rejection:
     others = tuple(m for m in state.retiring if m != member.name)
-    if role is member.role:  # this also cancels a running retirement
+    if role is member.role:  # this also cancels an unfinished change from `data` to `async`
         return replace(state, retiring=others)
     if state.phase is not Phase.STEADY:
         return Rejection.WRONG_PHASE

@@ -109,7 +109,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     receivers: tuple[str, ...] = ()  # account names of the replicas whose dump threads run here
     donates: bool = False  # a CLONE from this server is running
     relay_log_synced: bool = True  # received data is on disk before it is acknowledged (sync_relay_log = 1)
-    connections: int = 0  # of all users; at `connections_max` the server refuses clients
+    connections: int = 0  # connections of all users; at `connections_max`, the server refuses new clients
     connections_max: int = 0  # 0: unknown
     changed_settings: tuple[str, ...] = ()  # settings of rule R2 that were changed, as `name = value`
     persisted_settings: tuple[str, ...] = ()  # names of persisted settings that would be wrong after the next start

@@ -112,7 +112,7 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
         required_acks=command.required_acks,
         source_acks=command.required_acks,
         locked=tuple(sorted(locked)),
-        # A primary can neither retire nor be rebuilt.
+        # A primary cannot change to the role `async` or be rebuilt, so cancel such plans.
         retiring=tuple(m for m in state.retiring if m != command.target),
         rebuilds={m: uuid for m, uuid in state.rebuilds.items() if m != command.target},
     )
@@ -182,8 +182,8 @@ def _shrink(state: ClusterState, command: c.ShrinkSyncSet) -> ClusterState | Rej
         return Rejection.INVALID_ACKS
     if 0 <= acks < len(rest):
         return replace(state, sync_set=rest, required_acks=acks, source_acks=acks)
-    # Fewer than k replicas prove nothing, so the required GTIDs must include everything that was acknowledged. Only
-    # `strict` allows this.
+    # Fewer than `required_acks` replicas remain, so they may lack acknowledged writes. The required GTIDs must
+    # therefore include every acknowledged write. Only the policy `strict` allows this.
     if (
         state.settings.durability_policy != "strict"
         or not command.required_gtids
@@ -219,7 +219,7 @@ def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | R
     if not 0 <= k <= waits < len(state.sync_set):
         return Rejection.INVALID_ACKS
     if k > state.required_acks and not k <= waits == state.source_acks:
-        return Rejection.INVALID_ACKS  # before k grows, the primary must already wait for that many
+        return Rejection.INVALID_ACKS  # `source_acks` must be raised first, in an earlier command
     return replace(state, required_acks=k, source_acks=waits)
 
 

@@ -84,8 +84,8 @@ class Settings(msgspec.Struct, frozen=True):
     election_timeout: float = 1.0
     heartbeat_interval: float = 0.3
 
-    # Engine `group`; named as in MySQL, where they begin with `group_replication_`.
-    group_name: str = ""  # a UUID; "" if it follows from the cluster's id
+    # Settings for the engine `group`. In MySQL, their names begin with `group_replication_` instead of `group_`.
+    group_name: str = ""  # a UUID; "" means: derive it from the cluster's id
     group_single_primary_mode: bool = True
     group_member_expel_timeout: int = 0
     group_unreachable_majority_timeout: int = 0
@@ -154,34 +154,34 @@ class ClusterState(msgspec.Struct, frozen=True):
     cluster: str = ""
     engine: Engine = Engine.SEMI_SYNC
     incarnation: int = 1
-    branch: str = ""  # random part of the incarnation: two operators may have forced memberships with the same number
+    branch: str = ""  # random id from `force-members`, because two operators may choose the same `incarnation`
     version: int = 0
     phase: Phase = Phase.UNINITIALIZED
     epoch: int = 0
     primary: str = ""  # "" during a switchover or failover
-    failover_cause: str = ""  # Cause of the last failover, for the cooldown
+    failover_cause: str = ""  # why the last failover began: a value of `commands.Cause`
     previous_primary: str = ""  # the primary of the previous epoch; during SWITCHOVER and FAILOVER the one to fence
-    target: str = ""  # PREPARING, SWITCHOVER: who should take over ("": the planner chooses)
+    target: str = ""  # PREPARING, SWITCHOVER, FAILOVER: the member that should take over ("": the planner chooses)
     early: tuple[str, ...] = ()  # PREPARING: the replicas that follow the target instead of the primary
     required_gtids: GTIDSet = GTIDSet()
     sync_set: tuple[str, ...] = ()
-    held: dict[str, GTIDSet] = {}  # GTID sets of members of S when they joined S or were promoted, as far as known
+    held: dict[str, GTIDSet] = {}  # GTIDs that each member is known to have had on joining the sync set or on promotion
     required_acks: int = 0
-    source_acks: int = 0  # acknowledgements that the primary waits for: k, or more while k is being raised (rule R6)
+    source_acks: int = 0  # what the primary waits for: `required_acks`, or more while that is being raised (rule R6)
 
     locked: tuple[str, ...] = ()  # members whose replication account the primary keeps locked (rule R6)
     members: dict[str, Member] = {}
     member_changes: int = 0  # counts added and removed members
-    joining: tuple[str, ...] = ()  # members that were added but do not fill their role yet
+    joining: tuple[str, ...] = ()  # members that were added or got the role `data`, until CompleteJoin
     leaving: str = ""  # the member that is being removed
-    retiring: tuple[str, ...] = ()  # data members that become async once they have left S
+    retiring: tuple[str, ...] = ()  # data members that get the role `async` once they have left the sync set
     rebuilds: dict[str, str] = {}  # members whose data will be replaced, with the server UUID of the old data
-    certificates: dict[str, ServerCertificate] = {}  # of the members' mysqlds
-    xcom_addresses: dict[str, str] = {}  # of an adopted group's members, while it uses the communication stack XCOM
+    certificates: dict[str, ServerCertificate] = {}  # the TLS certificate of each member's mysqld
+    xcom_addresses: dict[str, str] = {}  # each member's group address, while an adopted group uses the XCOM stack
     lone_foundings: int = 0  # counts how often a primary founded the MySQL group without the lost member
     settings: Settings = Settings()
     settings_number: int = 0  # counts changes of the settings
-    settings_before: Settings | None = None  # `config undo` returns to these
+    settings_before: Settings | None = None  # the previous settings, for `raftctl config undo`
     paused: Pause | None = None
     history: tuple[HistoryEntry, ...] = ()
 

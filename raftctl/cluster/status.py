@@ -164,7 +164,7 @@ def gather_evidence(members: Mapping[str, Member], answers: Mapping[str, Answer]
     everyone = {**members, **(state.members if state else {})}
     configured = newest.raft.voters if newest else ()
     voters = frozenset(configured or (state.members if state and state.members else members))
-    # Members of an earlier incarnation or another branch do not count: a forced membership excluded them.
+    # Members of an earlier incarnation or another branch do not count: `force-members` excluded them.
     peers = {n: f for n, f in facts.items() if newest and _line(f.state) == _line(newest.state)}
     leader, live = _find_leader(peers, voters)
     heard = set(facts) & voters
@@ -278,7 +278,7 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
     seen = mysql.observation
     if seen is None:
         return row
-    row = msgspec.structs.replace(  # these stay valid for a stopped mysqld
+    row = msgspec.structs.replace(  # these fields stay valid for a stopped mysqld
         row,
         version=seen.version,
         gtid_executed=str(seen.gtid_executed),
@@ -361,7 +361,7 @@ def _channel_error(seen: MySQLObservation) -> str | None:
         return f"applier: {channel.applier_error}"
     if not channel.applier_running:
         return "the applier is stopped"
-    # "Error reconnecting to source 'u@h:p'. This was attempt 1/9, with a delay of ... Message: what went wrong"
+    # Keep only REASON from MySQL's "Error reconnecting to source 'u@h:p'. This was attempt 1/9, ... Message: REASON".
     message = channel.receiver_error.rpartition(" Message: ")[2]
     return f"receiver: {message}" if message else None
 

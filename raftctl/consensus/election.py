@@ -97,8 +97,8 @@ def handle_request_vote_reply(state: State, message: RequestVoteReply) -> None:
     if state.membership.is_quorum(_granted(state)):
         replication.take_leadership(state)
     elif message.sender == state.id:
-        # This node's vote is on disk. Now the others write theirs: if their disks are slow, they need more time than in
-        # the first attempt. Otherwise the next term would begin before their votes arrive, again and again.
+        # This node's vote is on disk, and the others now write theirs. After a failed attempt, wait twice as long.
+        # Otherwise, if their disks are slow, each new term would begin before their votes arrive.
         state.restart_election_timer(1 if state.campaigns <= 1 else 2)
     elif not message.granted:
         _retry_soon(state)
@@ -138,7 +138,7 @@ def handle_pre_vote(state: State, message: PreVote) -> None:
     refusal = _pre_vote_refusal(state, message)
     if refusal:
         state.outbox.report(EventKind.PRE_VOTE_REFUSED, candidate=message.sender, term=message.term, reason=refusal)
-    # A grant carries the requested term; a refusal carries this node's own, so that a node in an older term catches up.
+    # A grant carries the requested term. A refusal carries this node's term, so that an outdated sender learns it.
     term = state.term if refusal else message.term
     reply = PreVoteReply(sender=state.id, to=message.sender, term=term, granted=not refusal)
     if refusal:

@@ -20,7 +20,7 @@ def handle_append_entries(state: State, message: AppendEntries) -> None:
         return
     membership, joining = state.membership, state.joining
     truncated = log.merge(message.entries)
-    state.join_up_to(message.config_index)  # again: truncation may have removed the configuration it needs
+    state.join_up_to(message.config_index)  # repeated: truncation may have removed this node's configuration entry
     if truncated is not None:
         state.outbox.report(EventKind.LOG_TRUNCATED, first=truncated, leader=message.sender)
     if state.membership != membership:

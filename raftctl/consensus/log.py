@@ -23,7 +23,7 @@ class RaftLog:
         """Start from durable `entries`, which follow `snapshot`.
 
         `initial` is the configuration to use if there is no snapshot and no CONFIG entry."""
-        self.snapshot = snapshot  # the newest one; the log starts after it
+        self.snapshot = snapshot  # the newest snapshot; the log starts after it
         self.start_index = snapshot.index if snapshot else 0
         self.start_term = snapshot.term if snapshot else 0
         self.configurations = Configurations(snapshot.membership if snapshot else initial, base_index=self.start_index)
@@ -130,7 +130,7 @@ class RaftLog:
         """Drop the entries covered by `snapshot`, this node's own durable snapshot."""
         assert snapshot.index <= self.applied_index
         if snapshot.index <= self.start_index:
-            return  # a snapshot from the leader already replaced more
+            return  # a snapshot from the leader has already replaced these entries
         assert self.term_at(snapshot.index) == snapshot.term
         del self._entries[: snapshot.index - self.start_index]
         self.configurations.compacted(snapshot.index)

@@ -19,10 +19,10 @@ class Outbox:
         self.events: list[RaftEvent] = []
         self.issued_ticket = 0
         self.persisted_ticket = 0
-        self.hard_state_changed = False  # and not yet staged under a ticket
+        self.hard_state_changed = False  # True from a change until its disk write gets a ticket
         self._hard_state_ticket = 0  # ticket of the write with the newest hard state
         self._gated: deque[tuple[int, AnyMessage]] = deque()
-        self._writing: deque[tuple[int, float]] = deque()  # (ticket, time of issue) of writes that still run
+        self._writing: deque[tuple[int, float]] = deque()  # (ticket, start time) of each unfinished write
 
     def send(self, message: AnyMessage) -> None:
         """Send `message` at once. Use this only if it does not depend on a pending disk write."""

@@ -16,12 +16,12 @@ MAX_IN_FLIGHT = 32
 class Progress:
     def __init__(self, *, next_index: int) -> None:
         self.match_index = 0  # durable on the follower and verified against this leader's entries
-        self.confirmed_index = 0  # the greatest match_index so far: higher only if the follower has lost entries
+        self.confirmed_index = 0  # the greatest match_index so far; match_index falls if the follower loses entries
         self.next_index = next_index
         self.probing = True
         self.commit_sent = 0  # the greatest commit index sent to this follower
         self.acked_round = 0
-        self.contact_at = -math.inf  # start of the newest heartbeat round that it answered
+        self.contact_at = -math.inf  # start time of the newest heartbeat round that the follower answered
         self._in_flight: deque[int] = deque()  # last index of every unacknowledged append
 
     @property

@@ -313,7 +313,7 @@ class Raft:
         if message.sender == state.id or not known:
             return "unknown-sender"
         if isinstance(message, RequestVote) and message.term > state.term:
-            # Thesis 4.2.3: while this node hears the leader, a node that does not must not force an election.
+            # A node that lost contact must not force an election while this node hears the leader (thesis 4.2.3).
             return "hears-leader" if state.hears_leader and not message.transfer else ""
         return ""
 

@@ -79,7 +79,7 @@ def check_quorum_deadline(state: State) -> float:
 def deadline(state: State, leadership: Leadership) -> float:
     """When to call `tick` next."""
     soonest = min(leadership.heartbeat_deadline, leadership.notice_deadline, state.disk_deadline)
-    # This deadline only moves to later times. So calculate it again only if the known one comes before all others.
+    # `quorum_deadline` only moves to later times. So recalculate it only if its stored value is the earliest deadline.
     if leadership.quorum_deadline < soonest:
         leadership.quorum_deadline = check_quorum_deadline(state)
     return min(soonest, leadership.quorum_deadline)
@@ -167,7 +167,7 @@ def _send_snapshot(state: State, node: str, progress: Progress) -> None:
 
 
 def _send(state: State, node: str, progress: Progress, *, entries: tuple[Entry, ...]) -> None:
-    # A follower that needs a snapshot lacks the entry before these. It refuses the message, and that is correct.
+    # A follower that needs a snapshot lacks the entry `previous`. It then rejects this message, as it should.
     previous = max(progress.next_index - 1, state.log.start_index)
     previous_term = state.log.term_at(previous)
     assert previous_term is not None
@@ -218,7 +218,7 @@ def handle_append_entries_reply(state: State, message: AppendEntriesReply) -> No
         if progress.acknowledged(message.match_index):
             advance_commit(state)
         if state.leadership is not None and progress.commit_sent < state.log.commit_index:
-            _announce_commit_soon(state, leadership)  # while it was probed, it was not told of the commit
+            _announce_commit_soon(state, leadership)  # `_announce_commit` skips a follower while it is probed
     if state.leadership is not None:
         reads.release(state)
 

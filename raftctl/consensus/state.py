@@ -32,13 +32,13 @@ class Leadership:
     def __init__(self, *, now: float, progress: dict[str, Progress], first_index: int) -> None:
         self.since = now
         self.progress = progress
-        self.first_index = first_index  # of the no-op: committing it commits everything before it
+        self.first_index = first_index  # this leader's first entry: committing it commits all earlier entries
         self.round = 0  # the newest heartbeat round
         self.round_began: deque[tuple[int, float]] = deque()
         self.round_wanted = True  # start a heartbeat round with the next Ready
         self.heartbeat_deadline = now
-        self.quorum_deadline = -math.inf  # check-quorum cannot end this leadership before this time
-        self.notice_deadline = math.inf  # when to announce a commit that no append has announced
+        self.quorum_deadline = -math.inf  # before this time, the leader does not step down for lack of a majority
+        self.notice_deadline = math.inf  # when to send the commit index, unless an AppendEntries sends it earlier
         self.reads: list[PendingRead] = []
 
     def began(self, round_number: int) -> float | None:
@@ -67,7 +67,7 @@ class State:
         self.heard_leader_at = -math.inf
         self.leader_lost = False  # this node lost its own connection to its leader
         self.votes: dict[str, bool] = {}  # answers to this node's own pre-vote or election, by node
-        self.campaigns = 0  # attempts since this node last knew a leader; they lengthen the back-off
+        self.campaigns = 0  # election attempts since this node last knew a leader; each lengthens the retry pause
         self.election_deadline = math.inf
         self.restart_election_timer()
 
@@ -100,7 +100,7 @@ class State:
 
         If so, this node refuses to vote, except in a leadership transfer (Raft thesis 4.2.3, 9.6)."""
         if self.role is Role.LEADER:
-            return True  # check-quorum ends a leadership that has lost its followers
+            return True  # a leader that loses contact with the majority steps down by itself
         return not self.leader_lost and self.now - self.heard_leader_at < self.config.election_timeout
 
     # --- membership -------------------------------------------------------------------------------

@@ -74,7 +74,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 
     term: int = 0
     voted_for: str = ""  # node id; "" if this node has not voted in this term
-    catch_up_index: int = 0  # a new node joins elections only once its log reaches this index
+    catch_up_index: int = 0  # a new node takes part in elections only once its log reaches this index
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
@@ -84,13 +84,13 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
 
     index: int
     term: int
-    membership: Membership  # as of `index`
+    membership: Membership  # the membership at entry `index`
     data: bytes  # state of the cluster state machine: a few kilobytes, so one message holds it
 
 
 # --- messages -------------------------------------------------------------------------------------
 # Every message carries the sender's term. `to` and `sender` are node ids. The transport adds cluster id and incarnation
-# and refuses frames with other ones.
+# to the connection's handshake, and refuses a peer if they differ.
 
 
 class Message(msgspec.Struct, frozen=True, array_like=True, tag_field="type"):
@@ -115,7 +115,7 @@ class PreVoteReply(Message, frozen=True, array_like=True, tag=2):
 class RequestVote(Message, frozen=True, array_like=True, tag=3):
     last_log_index: int
     last_log_term: int
-    transfer: bool = False  # the leader asked for this election: vote even if you still hear it
+    transfer: bool = False  # the leader asked for this election: vote even if the leader is still in contact
 
 
 class RequestVoteReply(Message, frozen=True, array_like=True, tag=4):
@@ -133,7 +133,7 @@ class AppendEntries(Message, frozen=True, array_like=True, tag=5):
     entries: tuple[Entry, ...]
     commit_index: int
     round: int
-    config_index: int = 0  # a new node votes only once it holds this entry: the leader's configuration, or a later one
+    config_index: int = 0  # a new node may vote once its log reaches this index (see `replication._votes_from`)
 
 
 class AppendEntriesReply(Message, frozen=True, array_like=True, tag=6):
@@ -193,7 +193,7 @@ class EventKind(enum.StrEnum):
     LOG_TRUNCATED = "log-truncated"
     SNAPSHOT_SENT = "snapshot-sent"
     SNAPSHOT_RECEIVED = "snapshot-received"
-    MEMBERSHIP_CHANGED = "membership-changed"  # in force now; `index` is its entry's, 0 for the initial configuration
+    MEMBERSHIP_CHANGED = "membership-changed"  # applies at once; `index`: its log entry, 0 for the initial membership
     MESSAGE_IGNORED = "message-ignored"  # `reason`: stale-term, unknown-sender, wrong-recipient, ...
 
 

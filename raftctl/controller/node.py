@@ -72,7 +72,7 @@ class Node:
         self._current = incarnation.read(self._directory)
         self.superseded = asyncio.Event()  # this process must end; the next one joins a later incarnation
         self.started = False  # the log has been read
-        self.elections = 0  # started by this process
+        self.elections = 0  # how many elections this process has started
         self._confirmed = False  # a majority confirmed that the applied state is current
         self._leaving = False
         self.lease = Lease(clock.now())
@@ -130,7 +130,7 @@ class Node:
 
     def _make_raft(self) -> RaftNode:
         config = self.config
-        # A member that joins a cluster or a later incarnation does not know the voters from its empty log.
+        # Only a founding member takes the voters from its configuration. A joining member learns them from the leader.
         founds = self._current.incarnation == incarnation.FIRST and not config.joins
         return RaftNode(
             config=Config(
@@ -215,7 +215,7 @@ class Node:
         incarnation.require_log(self._directory, owner)
         await self.raft.start()  # locks the log
         try:
-            if incarnation.read(self._directory) != self._current:  # `force-members` changed it before that
+            if incarnation.read(self._directory) != self._current:  # `force-members` ran before the log was locked
                 self.superseded.set()
                 return
             incarnation.remember_log(self._directory, owner)
@@ -339,14 +339,14 @@ class Node:
             case messages.ReportMessage(report, member_list):
                 self._reporter.heard(peer, report)
                 if self.reconciler is not None and awaits_last_writes(self.log.state, self.name, report):
-                    self.reconciler.poke()  # report at once that they have arrived
+                    self.reconciler.poke()  # report at once when the old primary's last writes have arrived
                 newest = self.known.newest
                 if member_list < newest.number:
                     newer = messages.MemberListMessage(newest.number, newest.members)
                     self.raft.send_app(peer, messages.encode(newer))
             case messages.MemberListMessage(number, members):
                 status = self.raft.status()
-                if status.leader not in (self.name, *status.connected):  # otherwise the log names the members
+                if status.leader not in (self.name, *status.connected):  # a leader's log would provide the members
                     self.known.use(MemberList(number, members))
             case messages.LeaseGrant():
                 if peer == self.raft.status().leader:

@@ -50,7 +50,7 @@ class SecretsFile:
             found = Path(self._path).stat()
             if (stamp := (found.st_ino, found.st_mtime_ns)) == self._stamp:
                 return None
-            secrets = load_secrets(self._path)  # after the stamp, so a later change is noticed
+            secrets = load_secrets(self._path)  # read after stat(), so that a change in between is noticed next time
         except (OSError, UsageError) as error:
             if str(error) != self._complaint:
                 self._complaint = str(error)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 _PIDFD_THREAD: Final = os.O_EXCL  # pidfd_open(2), since Linux 6.9
-_FLAGS, _PENDING_SIGNALS = 6, 28  # the fields of proc_pid_stat(5), counted from the one after the name
+_FLAGS, _PENDING_SIGNALS = 6, 28  # field indexes in proc_pid_stat(5); 0 is the field after the process name
 _EXITING: Final = 0x4 | 0x400  # PF_EXITING, PF_SIGNALED
 
 
@@ -32,7 +32,7 @@ def watch_threads(pid: int) -> list[int]:
     enough: it could be the last to end, which is slow because it frees the memory. Empty before Linux 6.9."""
     descriptors = []
     with contextlib.suppress(OSError):
-        # oldest first; the main thread is of no use, because Linux reports its end only after all others
+        # The list is sorted oldest first. Skip the main thread: Linux reports its end only after all other threads.
         for thread in list(Path(f"/proc/{pid}/task").iterdir())[1:3]:
-            descriptors.append(os.pidfd_open(int(thread.name), _PIDFD_THREAD))  # noqa: PERF401 (kept after an error)
+            descriptors.append(os.pidfd_open(int(thread.name), _PIDFD_THREAD))  # noqa: PERF401 (keeps partial results)
     return descriptors

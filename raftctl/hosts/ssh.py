@@ -226,7 +226,7 @@ def _collect(channel: paramiko.Channel, deadline: float) -> CommandResult | None
     """Return the result of the command, None if it still runs at `deadline`."""
     stdout, stderr = bytearray(), bytearray()
     while True:
-        ended = channel.eof_received or channel.closed  # check before reading the rest
+        ended = channel.eof_received or channel.closed  # check before reading, or the last output could be lost
         while channel.recv_ready():
             stdout += channel.recv(1 << 20)
         while channel.recv_stderr_ready():

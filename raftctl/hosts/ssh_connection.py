@@ -23,13 +23,13 @@ from raftctl.errors import HostError
 from raftctl.hosts.ssh_route import Route, resolve
 from raftctl.inventory.model import SSHAccess, join_address
 
-CONNECT_SECONDS = 10.0  # for TCP, and again for banner, authentication and the first channel
+CONNECT_SECONDS = 10.0  # applies separately to TCP connect, SSH banner, authentication and opening a channel
 KEEPALIVE_SECONDS = 15
 DEAD_MILLISECONDS = 30_000  # the connection ends if sent data is unacknowledged for this long
 _REVOKED = "@revoked "
 SESSIONS_MAX = 6  # sshd usually allows 10 (MaxSessions); the rest is for `dial_unix`
 
-# Errors are raised, too. Without a handler, Python would also print them to the terminal.
+# paramiko logs the errors that it raises. Without a handler, Python would print these log records to the terminal.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 
@@ -98,7 +98,6 @@ class SSHConnections:
         if not route.jumps:
             return _tcp(access, route)
         *before, last = route.jumps
-        # reach each jump host through the ones before it
         through = SSHAccess(
             host=last.host,
             port=last.port,

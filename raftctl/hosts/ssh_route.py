@@ -46,7 +46,7 @@ def resolve(access: SSHAccess) -> Route:
     address, port = found["hostname"], int(found.get("port", _PORT))
     alias = found.get("hostkeyalias", "")
     files = [access.key_file] if access.key_file else list(found.get("identityfile", []))
-    proxy = next((option for option in found if option in ("proxyjump", "proxycommand")), "")  # the first one counts
+    proxy = next((option for option in found if option in ("proxyjump", "proxycommand")), "")  # the first one wins
     return Route(
         address=address,
         port=port,

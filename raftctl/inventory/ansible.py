@@ -19,7 +19,7 @@ from raftctl.errors import UsageError
 from raftctl.inventory.yaml_file import VaultText, parse_yaml, read_bytes
 
 PROGRAM: Final = "ansible-inventory"
-_SECONDS: Final = 60.0  # a dynamic inventory may ask a cloud
+_SECONDS: Final = 60.0  # a dynamic inventory may call a slow cloud API
 _PLAIN: Final = (".yaml", ".yml")
 _VARIABLES: Final = ("group_vars", "host_vars")
 _NOT_PLAIN: Final = re.compile(rb"\A\$ANSIBLE_VAULT|^plugin:", re.MULTILINE)

@@ -22,10 +22,10 @@ EXPEL_TIMEOUT_MAX: Final = 3600  # MySQL's limits, in seconds
 MAJORITY_TIMEOUT_MAX: Final = 31_536_000
 EXIT_STATE_ACTIONS: Final = ("READ_ONLY", "OFFLINE_MODE", "ABORT_SERVER")
 CONSISTENCY: Final = ("EVENTUAL", "BEFORE_ON_PRIMARY_FAILOVER", "BEFORE", "AFTER", "BEFORE_AND_AFTER")
-_FIELDS: Final = {name: f"group_{name}" for name in CHANGEABLE} | {"group_name": "group_name"}  # of `Settings`
+_FIELDS: Final = {name: f"group_{name}" for name in CHANGEABLE} | {"group_name": "group_name"}  # key -> Settings field
 _UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 
-# Settings that raftctl chooses: why, and what to use instead.
+# Settings that users cannot set: name -> (the reason, what to do instead).
 CHOSEN: Final = {
     "bootstrap_group": (
         "would create a second group beside the first one",

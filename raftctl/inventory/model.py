@@ -105,8 +105,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     path: Path
     hosts: tuple[InventoryHost, ...]
     engine: Engine
-    settings: Settings  # of a new cluster; later the Raft log has them
-    group_settings: dict[str, Any] = {}  # those that the section `group` names, by field of `Settings`
+    settings: Settings  # initial settings for a new cluster; a running cluster keeps its settings in the Raft log
+    group_settings: dict[str, Any] = {}  # only the values set in the section `group`, keyed by field of `Settings`
     log_batch_size: int
     monitoring: bool
     admin: AdminLogin

@@ -64,7 +64,7 @@ def _vault_text(loader: _Loader, node: yaml.ScalarNode) -> VaultText:
 _Loader.add_constructor("tag:yaml.org,2002:map", _mapping)
 _Loader.add_constructor("!unsafe", _text)  # in Ansible: "contains no template"
 _Loader.add_constructor("!vault", _vault_text)
-# Nobody means a date in these files, so `2026-01-01` stays text.
+# No setting is a date, so `2026-01-01` stays a string.
 _Loader.yaml_implicit_resolvers = {
     first: [(tag, pattern) for tag, pattern in resolvers if not tag.endswith(":timestamp")]
     for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()

@@ -25,14 +25,14 @@ REPLICATION_USER_PREFIX = "raftctl_repl_"
 REPLICATION_USERS_LIKE = REPLICATION_USER_PREFIX.replace("_", r"\_") + "%"
 USER_NAME_LENGTH_MAX = 32  # https://dev.mysql.com/doc/refman/8.4/en/user-names.html
 
-# For the unix socket and the administrative port. With skip_name_resolve, 127.0.0.1 is not localhost.
+# Account hosts for the unix socket and the administrative port. With skip_name_resolve, 127.0.0.1 is not localhost.
 ADMIN_HOSTS = ("localhost", "127.0.0.1")
 
-# Each with what needs it. tests/integration/mysql/test_accounts.py revokes them one by one.
+# The comments say what needs each privilege. tests/integration/mysql/test_accounts.py revokes them one by one.
 ADMIN_PRIVILEGES = (
     "SYSTEM_VARIABLES_ADMIN",  # SET GLOBAL: read-only, offline mode, semi-sync; sql_log_bin
     "PERSIST_RO_VARIABLES_ADMIN",  # RESET PERSIST of unsafe settings
-    "CONNECTION_ADMIN",  # KILL; offline_mode; login while that is on or max_connections is used up
+    "CONNECTION_ADMIN",  # KILL; offline_mode; login in offline_mode or when max_connections is reached
     "SERVICE_CONNECTION_ADMIN",  # login at the administrative port, beyond max_connections
     "SYSTEM_USER",  # KILL of sessions with this privilege, such as root's; offline_mode does not end them
     "REPLICATION_SLAVE_ADMIN",  # START, STOP, CHANGE and RESET REPLICA
@@ -41,10 +41,10 @@ ADMIN_PRIVILEGES = (
     "PROCESS",  # other accounts' sessions
     "CREATE USER",  # creating and locking replication accounts
     "REPLICATION SLAVE",  # to grant it to replication accounts
-    "BACKUP_ADMIN",  # likewise: they CLONE from a donor
+    "BACKUP_ADMIN",  # to grant it to replication accounts, which CLONE from a donor
     "CLONE_ADMIN",  # CLONE INSTANCE
 )
-# For the members of a MySQL group, besides the others.
+# With Group Replication, the admin account needs these in addition to ADMIN_PRIVILEGES.
 GROUP_ADMIN_PRIVILEGES = (
     "GROUP_REPLICATION_ADMIN",  # START and STOP GROUP_REPLICATION; changing the primary
     "GROUP_REPLICATION_STREAM",  # to grant it to the members' accounts
@@ -56,7 +56,7 @@ GROUP_MEMBER_PRIVILEGES = (
 FENCER_PRIVILEGES = (
     "SYSTEM_VARIABLES_ADMIN",  # SET GLOBAL offline_mode, super_read_only
     "CONNECTION_ADMIN",  # SET GLOBAL offline_mode, login afterwards; KILL
-    "SYSTEM_USER",  # as above
+    "SYSTEM_USER",  # KILL of sessions with this privilege, such as root's
     "PROCESS",  # to find the sessions
 )
 READER_TABLES = (  # in performance_schema; `observe` reads them
@@ -280,5 +280,5 @@ def unlogged_and_writable(conn: Connection) -> Iterator[None]:
             yield
     finally:
         if was_closed and conn.is_open:
-            # in one statement, because the group may open it at any moment
+            # Read and set in one statement: Group Replication may turn read_only off at any moment.
             conn.execute("SET GLOBAL super_read_only = @@GLOBAL.read_only")

@@ -38,9 +38,9 @@ _IN_USE = 0x1  # LOG_EVENT_BINLOG_IN_USE_F in the format description event: the 
 _CHECKSUM_BYTES = 4
 _CHECKSUM_CRC32 = 1
 
-READ_SECONDS: Final = 300.0  # a deadline, because a file with holes can be larger than any disk
+READ_SECONDS: Final = 300.0  # reading needs a deadline: a sparse file can be larger than any disk
 _BLOCK_BYTES: Final = 1 << 14  # minimum size of a read
-_PART_BYTES: Final = 1 << 20  # maximum part of a transaction in memory
+_PART_BYTES: Final = 1 << 20  # at most this much of a transaction is in memory at a time
 _GTID_SET_BYTES: Final = 16 << 20
 _INDEX_BYTES: Final = 16 << 20
 
@@ -102,7 +102,7 @@ class BinlogFile:
             raise BinlogError(path, Unreadable.ENCRYPTED, "is encrypted")
         if magic != MAGIC:
             raise BinlogError(path, Unreadable.NOT_A_BINLOG, "does not begin with a binary log header")
-        self._checksum_bytes = _CHECKSUM_BYTES  # the first event always has one, even if the others have none
+        self._checksum_bytes = _CHECKSUM_BYTES  # the first event always has a checksum, even if the others have none
         description = self._leading(len(MAGIC), EventType.FORMAT_DESCRIPTION)
         self._checksum_bytes = _CHECKSUM_BYTES if description.body[-1] == _CHECKSUM_CRC32 else 0
         whole = self._part(description.offset, description.end)
@@ -247,7 +247,7 @@ class BinlogFile:
             try:
                 begin = os.lseek(self._descriptor, begin, os.SEEK_DATA)
             except OSError as error:
-                if error.errno == errno.ENXIO:  # only a hole is left
+                if error.errno == errno.ENXIO:  # the rest of the sparse file is a hole
                     return
                 raise self._refused(error) from None
             end = min(begin + _PART_BYTES, self.size)

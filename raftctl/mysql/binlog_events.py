@@ -23,7 +23,7 @@ _QUERY_FIXED = struct.Struct("<IIBHH")  # session, seconds, length of the databa
 _FIXED_VARIABLES = {0: 4, 1: 8, 3: 4, 4: 6, 7: 2, 8: 2, 9: 8, 10: 4, 13: 3, 16: 1, 18: 2, 19: 1, 20: 1}
 _DATABASES, _DDL_XID = 12, 17
 _DATABASES_UNLISTED = 254  # there are too many names, so none is listed
-_COUNTED_VARIABLES = {5: 1, 6: 1, 11: 2}  # time zone, catalog, invoker: this many texts, each after its length
+_COUNTED_VARIABLES = {5: 1, 6: 1, 11: 2}  # time zone, catalog, invoker: how many length-prefixed strings follow
 
 
 EMPTY_TRANSACTION: Final = "FLUSH OPTIMIZER_COSTS"  # goes to the binary log, and changes no data

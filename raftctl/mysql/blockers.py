@@ -19,16 +19,16 @@ from collections.abc import Callable
 from raftctl.mysql.client import Connection
 from raftctl.mysql.sessions import kill, kill_query
 
-# Only tables of performance_schema, not even a derived one: MySQL refuses all other queries while a group changes its
-# primary, and that is when a client can block it.
+# Use only tables of performance_schema, and no derived table (a subquery in FROM). MySQL refuses all other queries
+# while a group changes its primary, and this query must find the clients that block that change.
 _CLIENTS = """
 SELECT PROCESSLIST_ID AS id, CONCAT(PROCESSLIST_USER, '@', PROCESSLIST_HOST) AS account
 FROM performance_schema.threads
 WHERE NAME = 'thread/sql/one_connection' AND PROCESSLIST_USER <> %s AND THREAD_ID IN ({blocking}) {only}
 """
 
-# The applier waits for sessions with row locks or with conflicting metadata locks. Sessions that only read a table or
-# write to it do not block the applier's writes to it.
+# A session blocks the applier with a row lock or a conflicting metadata lock. The metadata lock of an ordinary read or
+# write does not conflict with the applier's writes to the same table.
 _APPLIER = """
   SELECT THREAD_ID FROM performance_schema.replication_applier_status_by_worker
   UNION SELECT THREAD_ID FROM performance_schema.replication_applier_status_by_coordinator
@@ -43,7 +43,7 @@ _OF_THE_APPLIER = f"""
   UNION
   SELECT BLOCKING_THREAD_ID FROM performance_schema.data_lock_waits
   WHERE REQUESTING_THREAD_ID IN ({_APPLIER})
-"""  # noqa: S608 (no values)
+"""  # noqa: S608 (contains only constants)
 
 _OF_ACCOUNTS = """
   SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
@@ -54,8 +54,8 @@ _QUERIES = """
   SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
   WHERE OBJECT_TYPE = 'TABLE' AND LOCK_STATUS = 'GRANTED'
 """
-# LOCK TABLES (READ takes SHARED_READ_ONLY), and FLUSH TABLES ... WITH READ LOCK or FOR EXPORT. A running ALTER TABLE
-# holds the same lock as FOR EXPORT, but its session is not idle.
+# Finds sessions that hold LOCK TABLES (READ takes SHARED_READ_ONLY), or FLUSH TABLES ... WITH READ LOCK or FOR EXPORT.
+# A running ALTER TABLE holds the same lock as FOR EXPORT (SHARED_NO_WRITE), so that lock counts only in idle sessions.
 _TABLE_LOCKS = """
   SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
   WHERE OBJECT_TYPE = 'TABLE' AND LOCK_STATUS = 'GRANTED'

@@ -79,5 +79,5 @@ def _verified(own: Endpoint, shown: ServerCertificate, *, timeout: float) -> byt
 
 
 def _connect(own: Endpoint, tls: ssl.SSLContext, *, timeout: float) -> Connection:
-    # do not use the administrative port: it may show another certificate, and we accept any there
+    # Never fall back to the administrative port: its certificate may differ, and `connect` does not verify it.
     return connect(replace(own, tls=tls, admin_port=None), connect_timeout=timeout, timeout=timeout)

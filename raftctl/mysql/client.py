@@ -35,7 +35,7 @@ Row = dict[str, Any]
 Password = Secret | Callable[[], Secret]
 Argument = str | int | float | Secret | None
 
-# wait_timeout (8 hours by default) must not end an idle connection: its end would look like the death of mysqld.
+# wait_timeout (8 hours by default) must not close an idle connection: that would look as if mysqld had died.
 _SESSION_SETTINGS = "SET SESSION wait_timeout = 31536000, sql_mode = DEFAULT, time_zone = '+00:00'"
 _POLL_SECONDS = 0.002
 _SERVER_LOST = 2013  # CR_SERVER_LOST
@@ -230,7 +230,7 @@ def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> C
             session.connect(_dialled(endpoint, session, connect_timeout))
             return Connection(session, endpoint, timeout)
         except pymysql.MySQLError as error:
-            # A busy server's queue can be full for a moment. Linux then refuses at once instead of waiting for a place.
+            # The queue of a busy server's unix socket can be full for a moment. Linux then refuses at once, so retry.
             full = isinstance(getattr(error, "original_exception", None), BlockingIOError)
             if not full or time.monotonic() >= session.deadline:
                 raise _translate_connect(error, str(endpoint)) from None
@@ -278,7 +278,7 @@ def _translate(error: pymysql.MySQLError, where: str, args: Sequence[Argument]) 
 def _translate_connect(error: pymysql.MySQLError, where: str) -> MySQLError:
     code, text = _code_and_text(error)
     cause = getattr(error, "original_exception", None) or error.__cause__ or error.__context__
-    # BlockingIOError: nobody accepts, and the queue of the unix socket is full
+    # BlockingIOError: mysqld does not accept connections, so the queue of its unix socket is full
     if isinstance(cause, TimeoutError | BlockingIOError):
         return ConnectTimeout(f"{where}: no session before the deadline", code=code)
     if isinstance(cause, ssl.SSLCertVerificationError):

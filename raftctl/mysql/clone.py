@@ -56,7 +56,7 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
     try:
         # CLONE's own STOP REPLICA can wait for ever for a partly received transaction (MySQL 9.7.4)
         end_replication(conn, timeout=_STATEMENT_SECONDS)
-    except MySQLError as error:  # also refused while a backup lock is held
+    except MySQLError as error:  # for example, MySQL refuses to stop the applier during a backup lock
         raise NotVerified(f"cannot stop replication: {error}") from None
     conn.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{donor.host}:{donor.port}",), timeout=_STATEMENT_SECONDS)
     conn.execute("SET GLOBAL clone_ssl_ca = %s", (donor.authority or None,), timeout=_STATEMENT_SECONDS)

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from raftctl.mysql.client import Connection
 
-# The table also holds messages from before this start. The last "mysqld ... starting as process" (MY-010116) separates
-# them. If the table is full, that message may be gone; then all remaining ones are from this start. LOGGED is the
-# table's key and always grows, even if the clock is set back (measured). Errors of IMPORT TABLESPACE are only warnings.
-# Two codes report damage without the word "corrupt": a page that is newer than the redo log (ER_IB_MSG_146), and a redo
-# log that ends before the newest page (ER_IB_MSG_737).
+# The table also holds messages from earlier starts, so skip those before the last "mysqld ... starting as process"
+# (MY-010116). If the table is full, that message may be gone; then all rows are from this start. LOGGED is the table's
+# key and always grows, even if the clock is set back (measured). PRIO excludes failures of IMPORT TABLESPACE, which are
+# only warnings. Two codes report damage without the word "corrupt": a page that is newer than the redo log
+# (ER_IB_MSG_146), and a redo log that ends before the newest page (ER_IB_MSG_737).
 _CORRUPTION = """
 SELECT ERROR_CODE AS code, DATA AS text FROM performance_schema.error_log
 WHERE SUBSYSTEM = 'InnoDB' AND PRIO = 'Error'

@@ -82,7 +82,7 @@ KIND_BY_CODE: dict[int, type[MySQLError]] = {
     1095: AccessDenied,  # ER_KILL_DENIED_ERROR
     1142: AccessDenied,  # ER_TABLEACCESS_DENIED_ERROR
     1227: AccessDenied,  # ER_SPECIFIC_ACCESS_DENIED_ERROR
-    1524: AccessDenied,  # ER_PLUGIN_IS_NOT_LOADED: MySQL 8.4 answers so to some accounts that do not exist
+    1524: AccessDenied,  # ER_PLUGIN_IS_NOT_LOADED: MySQL 8.4 returns this for some accounts that do not exist
     1698: AccessDenied,  # ER_ACCESS_DENIED_NO_PASSWORD_ERROR
     3630: AccessDenied,  # ER_PERSIST_ONLY_ACCESS_DENIED_ERROR
     1820: AccessDenied,  # ER_MUST_CHANGE_PASSWORD

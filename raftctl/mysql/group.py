@@ -25,7 +25,7 @@ from raftctl.mysql.relay_log import UNSYNCED_EVENTS
 from raftctl.secret import Secret
 
 _NONE: Final[Mapping[str, str]] = {}
-RECOVERY_PAUSE_SECONDS = 5  # before a joining member tries all others again; MySQL's default is 60
+RECOVERY_PAUSE_SECONDS = 5  # a joining member waits this long after all donors have failed; MySQL's default is 60
 _CHECKS: Final = "enforce_update_everywhere_checks"
 _FORBID_FOUNDING = "SET GLOBAL group_replication_bootstrap_group = OFF"
 
@@ -64,17 +64,18 @@ LEFT JOIN performance_schema.replication_group_member_stats AS own ON own.MEMBER
 LEFT JOIN performance_schema.replication_connection_status AS channel
        ON channel.CHANNEL_NAME = 'group_replication_applier'
 WHERE one_row.VARIABLE_NAME = 'Uptime'
-"""  # noqa: S608 (names of our own)
+"""  # noqa: S608 (contains only constants)
 
 _MEMBERS = """
 SELECT MEMBER_ID AS member_uuid, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state, MEMBER_ROLE AS role
 FROM performance_schema.replication_group_members
 """
 
-# No row outside of a group, and none from the moment in which the server begins to leave.
-# Each statement has the first state for a moment, so only long ones count. A probe is an empty transaction, see
-# FlushPendingAcks. It proves nothing about the group if it waits for FLUSH TABLES WITH READ LOCK, here ("Waiting for
-# commit lock") or on a member that must apply earlier transactions ("Executing hook on transaction begin.").
+# Returns no row if the server is outside a group or has begun to leave it. Every commit is briefly in the state
+# 'waiting for handler commit', so only statements that have waited 2 seconds count. A probe is the empty transaction of
+# FlushPendingAcks. A probe that waits for FLUSH TABLES WITH READ LOCK says nothing about the group and does not count.
+# Its state is then "Waiting for commit lock" (the lock is on this server), or "Executing hook on transaction begin."
+# (the lock is on a member that must first apply earlier transactions).
 _WAITING_COMMITS = f"""
 SELECT COUNT(IF(thread.PROCESSLIST_STATE = 'waiting for handler commit', 1, NULL)) AS waiting_commits,
        COUNT(IF(thread.PROCESSLIST_INFO = '{EMPTY_TRANSACTION}' AND thread.PROCESSLIST_STATE NOT LIKE '% lock'
@@ -83,7 +84,7 @@ FROM performance_schema.replication_group_communication_information
 LEFT JOIN performance_schema.threads AS thread
        ON thread.NAME = 'thread/sql/one_connection' AND thread.PROCESSLIST_TIME >= 2
 HAVING COUNT(*) > 0
-"""  # noqa: S608 (a statement of our own)
+"""  # noqa: S608 (contains only constants)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -118,7 +119,7 @@ def read_view(conn: Connection, *, timeout: float | None = None) -> GroupView:
     While a server leaves its group, MySQL briefly lists that server as the only member. But the real group continues
     without it. So this function returns a view without members in that case."""
     own = conn.query(_OWN, timeout=timeout)[0]
-    # A separate query for the members: `_OWN` blocks while the server leaves, and would then miss some of them.
+    # Read the members in a separate query: `_OWN` blocks while the server leaves, and would then miss some members.
     view = parse_view(own, conn.query(_MEMBERS, timeout=timeout))
     is_alone = view.has_majority and len(view.members) == 1
     if not is_alone and not (view.is_primary and view.reachable == len(view.members)):
@@ -168,7 +169,8 @@ def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, st
 
     `online`: extra settings that can also change in a running group. Settings that already have the wanted value are
     skipped, because MySQL refuses to set some of them in a running group."""
-    mode = {"ssl_mode": "VERIFY_CA"} if settings.communication_stack == "MYSQL" else {}  # XCOM: as on the others
+    # With XCOM, leave ssl_mode unchanged: it must be the same on all members.
+    mode = {"ssl_mode": "VERIFY_CA"} if settings.communication_stack == "MYSQL" else {}
     wanted: dict[str, Any] = asdict(settings) | {
         **mode,
         "recovery_use_ssl": "ON",
@@ -176,7 +178,7 @@ def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, st
         **online,
     }
     if settings.single_primary_mode == "ON":
-        wanted = {_CHECKS: "OFF"} | wanted  # first: MySQL refuses the mode together with these checks
+        wanted = {_CHECKS: "OFF"} | wanted  # set this first: MySQL refuses single_primary_mode while it is ON
     else:
         wanted[_CHECKS] = "ON"
     rows = conn.query(
@@ -189,8 +191,8 @@ def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, st
         if present.get(name) != str(value):
             conn.execute(f"SET GLOBAL group_replication_{name} = %s", (_typed(value),), timeout=timeout)
     change_settings(conn, {"start_on_boot": "OFF"}, timeout=timeout)
-    # No commit waits for it. With 1, a member under load falls behind without end, and a failover waits until it has
-    # applied everything.
+    # In a group, no commit waits for the relay log's sync. With sync_relay_log = 1, a member under load falls further
+    # and further behind, and a failover must wait until that member has applied everything.
     conn.execute("SET GLOBAL sync_relay_log = %s", (UNSYNCED_EVENTS,), timeout=timeout)
 
 
@@ -305,10 +307,10 @@ def force_members(conn: Connection, addresses: Collection[str], *, timeout: floa
         return view.has_majority and len(view.members) == len(addresses)
 
     own = conn.scalar("SELECT @@GLOBAL.group_replication_local_address", timeout=timeout)
-    if own not in addresses:  # MySQL accepts such a list, and then hangs
+    if own not in addresses:  # MySQL accepts a list without its own address, and then hangs
         raise MySQLError(f"{conn.endpoint}: its own address {own} is not among the forced members {sorted(addresses)}")
     if not is_done():
-        # Takes 3 seconds right after MySQL notices the lost majority. A few seconds later, it takes over a minute.
+        # This takes 3 seconds if MySQL has just noticed the lost majority, but over a minute if run seconds later.
         conn.execute("SET GLOBAL group_replication_force_members = %s", (",".join(sorted(addresses)),), timeout=timeout)
         conn.wait_until("the group to have only the forced members", is_done, timeout)
     _clear_forced_members(conn, timeout=timeout)
@@ -329,7 +331,7 @@ def _must_start(conn: Connection, *, timeout: float) -> bool:
 
 def _start(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
     _clear_forced_members(conn, timeout=timeout)
-    use_account(conn, account, timeout=timeout)  # one named in START GROUP_REPLICATION could not be changed later
+    use_account(conn, account, timeout=timeout)  # an account given to START could not be changed later
     conn.execute("START GROUP_REPLICATION", timeout=timeout)
 
 

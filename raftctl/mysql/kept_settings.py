@@ -25,8 +25,8 @@ IN_FORCE: Final[Mapping[str, str]] = {
     "rpl_semi_sync_source_wait_point": "AFTER_SYNC",
     "rpl_semi_sync_source_wait_no_replica": "1",
 }
-# These settings, and those that the controller changes at run time. With a persisted value, mysqld could accept writes,
-# replicate or acknowledge after a start before its controller allows it, or discard received transactions.
+# IN_FORCE, plus the settings that the controller manages. With a persisted value, a restarted mysqld could discard
+# received transactions. Or it could accept writes, replicate or acknowledge before its controller allows it.
 NEVER_PERSISTED: Final = (
     *IN_FORCE,
     "read_only",
@@ -37,7 +37,7 @@ NEVER_PERSISTED: Final = (
     "rpl_semi_sync_replica_enabled",
     "sync_relay_log",
     "skip_replica_start",
-    "skip_slave_start",  # the old name of skip_replica_start; both are persisted
+    "skip_slave_start",  # the old name of skip_replica_start; MySQL persists both names
     "relay_log_recovery",
 )
 

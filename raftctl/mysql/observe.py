@@ -22,11 +22,10 @@ from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 
 _UNKNOWN_SYSTEM_VARIABLE = 1193  # ER_UNKNOWN_SYSTEM_VARIABLE
 
-# Only tables of performance_schema, not even a derived one: MySQL refuses all other queries, or lets them wait, while a
-# group changes its primary.
-#
+# Use only tables of performance_schema, and no derived table (a subquery in FROM). While a group changes its primary,
+# MySQL refuses or delays all other queries.
 # The order of the queries matters: gtid_owned first, gtid_executed last. A transaction leaves gtid_owned only after it
-# has entered gtid_executed. So everything that was in the binary log at the first query is in one of them.
+# has entered gtid_executed. So everything that was in the binary log at the first query is in one of the two sets.
 _CHANNEL = """
 SELECT JSON_OBJECT(
          'gtid_owned', @@GLOBAL.gtid_owned,
@@ -61,14 +60,14 @@ LEFT JOIN performance_schema.replication_applier_status_by_worker AS worker
 WHERE one_row.VARIABLE_NAME = 'Uptime'
 """
 
-# True while a statement like CREATE USER runs, in a session with this default database (see Observer). The statement
-# locks MySQL's privileges until it has committed, and MySQL's tables of variables check them in every session.
+# True while a statement like CREATE USER locks MySQL's privileges, which it does until it has committed. Reading
+# global_variables or persisted_variables would wait for that lock. For the test of DATABASE(), see Observer._connect.
 ACCOUNTS_LOCKED: Final = """
 DATABASE() <=> 'performance_schema' AND EXISTS (
   SELECT 1 FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'ACL CACHE' AND LOCK_TYPE = 'EXCLUSIVE')
 """
 
-# Three lists, not a UNION: that needs a temporary table, which may have no space when the disk is full.
+# Three JSON arrays, not a UNION: a UNION needs a temporary table, which may fail when the disk is full.
 _STATUS = f"""
   (SELECT JSON_ARRAYAGG(JSON_OBJECT('name', VARIABLE_NAME, 'value', VARIABLE_VALUE))
    FROM performance_schema.global_status
@@ -79,7 +78,7 @@ _STATUS = f"""
   IFNULL(IF({ACCOUNTS_LOCKED}, NULL, (SELECT JSON_ARRAYAGG(JSON_OBJECT('name', 'persisted', 'value', VARIABLE_NAME))
           FROM performance_schema.persisted_variables
           WHERE VARIABLE_NAME IN ({", ".join(f"'{name}'" for name in NEVER_PERSISTED)}))), '[]')
-"""  # noqa: S608 (names of our own)
+"""  # noqa: S608 (contains only constants)
 
 _SETTINGS = f"""
          'status', JSON_MERGE_PRESERVE({_STATUS}),
@@ -107,7 +106,7 @@ _SEMI_SYNC = """,
 """
 
 _OWNER = re.compile(r"#[0-9]+")
-# Match as few digits as possible: the others belong to the UUID.
+# No separator follows the thread id. Match as few digits as possible: the remaining digits belong to the next UUID.
 _OWNER_BEFORE_UUID = re.compile(r"#[0-9]+?(?=[0-9a-f]{8}-)", re.IGNORECASE)
 
 
@@ -118,7 +117,7 @@ def observe(conn: Connection, *, timeout: float | None = None) -> MySQLObservati
     try:
         return _observe(conn, timeout)
     except (LookupError, TypeError, ValueError) as error:
-        # MySQL reads its tables one after the other. They may not match while replication is reset or mysqld ends.
+        # MySQL reads its tables one by one. Their rows can be inconsistent while replication is reset or mysqld stops.
         raise MySQLError(f"{conn.endpoint}: cannot understand mysqld's answer: {error!r}") from None
 
 

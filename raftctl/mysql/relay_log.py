@@ -19,7 +19,7 @@ from raftctl.mysql.errors import NotVerified
 # How many events MySQL may write between two syncs on a replica that does not acknowledge (MySQL's default).
 UNSYNCED_EVENTS: Final = 10_000
 
-_INDEX_SECONDS: Final = 2.0  # for the server to replace its index file
+_INDEX_SECONDS: Final = 2.0  # how long to wait while mysqld replaces its relay log index
 _LOOK_SECONDS: Final = 0.005
 
 # An fsync has no deadline and cannot be cancelled. If a disk stalls, only this thread waits.

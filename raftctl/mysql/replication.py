@@ -18,8 +18,8 @@ from raftctl.secret import Secret
 
 _WAIT_SLICE_S = 1.0
 _POLL_SECONDS = 0.01
-LATE_START_SECONDS = 0.2  # by then MySQL has started a receiver whose START REPLICA was killed
-HEARTBEAT_SECONDS = 0.05  # how often an idle source shows that it is there: `Settings.deaf_seconds` depends on it
+LATE_START_SECONDS = 0.2  # a killed START REPLICA can still start the receiver within this time
+HEARTBEAT_SECONDS = 0.05  # how often an idle source sends a heartbeat; `Settings.deaf_seconds` depends on this
 
 # Require TLS, and reconnect every second for ever. Missing heartbeats reveal a silent source (replica_net_timeout).
 _SOURCE_OPTIONS = "SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 4294967295"
@@ -145,11 +145,11 @@ def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
     if not has_our_options:
         end_replication(conn, timeout=timeout)
     if applier_state(conn) == "OFF":
-        # All relay logs are applied. If mysqld was killed while it deleted them, its index names missing files, and
-        # replication cannot start without this (errors 1871, 1872).
+        # All relay logs are applied, so RESET REPLICA loses nothing. If mysqld was killed while it deleted relay logs,
+        # their index lists missing files. Replication then starts only after a reset (errors 1871, 1872).
         conn.execute("RESET REPLICA", timeout=timeout)
     conn.execute(
-        # without SOURCE_HEARTBEAT_PERIOD, MySQL sets it to half of replica_net_timeout
+        # Always give SOURCE_HEARTBEAT_PERIOD: otherwise MySQL sets the period to half of replica_net_timeout.
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_USER = %s, SOURCE_PASSWORD = %s,"
         " SOURCE_SSL_CA = %s, SOURCE_HEARTBEAT_PERIOD = %s" + ("" if has_our_options else ", " + _SOURCE_OPTIONS),
         (source.host, source.port, source.user, source.password, source.authority, HEARTBEAT_SECONDS),
@@ -180,7 +180,7 @@ def end_applier(conn: Connection, *, timeout: float) -> None:
 
     STOP REPLICA can be too slow: if the source dies while sending a transaction, STOP REPLICA waits a minute for the
     rest. Meanwhile the applier holds row locks."""
-    # Wait for the end: a STOP REPLICA that comes before the thread notices the kill still hangs (1 of 30 runs).
+    # Wait until the applier has ended: STOP REPLICA still hangs if the thread has not noticed the kill (1 of 30 runs).
     end_sessions(conn, lambda: _coordinator(conn), timeout=timeout)
 
 

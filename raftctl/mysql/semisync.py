@@ -22,7 +22,7 @@ from raftctl.mysql.replication import receiver_state, start_receiver
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 from raftctl.mysql.sessions import end_own_sessions
 
-UNREACHABLE_ACKS = 1000  # more than any cluster has replicas
+UNREACHABLE_ACKS = 1000  # more acknowledgements than any cluster has replicas
 
 _SOURCE_STATE = """
 SELECT @@GLOBAL.rpl_semi_sync_source_enabled AS enabled,
@@ -46,7 +46,7 @@ def become_source(conn: Connection, required_acks: int, *, spare: Collection[int
     state = conn.query(_SOURCE_STATE, timeout=timeout)[0]
     if required_acks > _waits_for(state):
         end_own_sessions(conn, spare=spare, timeout=timeout)
-        if state["enabled"]:  # it may have fallen back meanwhile
+        if state["enabled"]:  # read again: it may have fallen back to asynchronous replication meanwhile
             state = conn.query(_SOURCE_STATE, timeout=timeout)[0]
     if _has_fallen_back(state):
         _end_fallback(conn, timeout=timeout)
@@ -92,7 +92,7 @@ def _end_fallback(conn: Connection, *, timeout: float) -> None:
     # With this count, MySQL cannot return to semi-sync by itself between the check and the SET below.
     _set_up_source(conn, UNREACHABLE_ACKS, timeout=timeout)
     if _has_fallen_back(conn.query(_SOURCE_STATE, timeout=timeout)[0]):
-        # This also releases waiting commits. So it is safe only while replication is asynchronous and none waits.
+        # This SET also releases waiting commits. That is safe only because no commit waits in asynchronous replication.
         conn.execute(
             "SET GLOBAL rpl_semi_sync_source_wait_no_replica = OFF, GLOBAL rpl_semi_sync_source_wait_no_replica = ON",
             timeout=timeout,
@@ -163,14 +163,14 @@ def become_replica(conn: Connection, *, acknowledging: bool, timeout: float) -> 
         conn.execute("SET GLOBAL rpl_semi_sync_replica_enabled = OFF", timeout=timeout)
     acknowledges = _status(conn, "replica_status") == "ON"
     as_wanted = was_told == acknowledges == acknowledging and (synced or not acknowledging)
-    # A receiver that was connecting when the flag changed may have read the old value and acknowledge anyway, or fail a
-    # moment later (error 13117). So its current status proves nothing.
+    # If the receiver was connecting when rpl_semi_sync_replica_enabled changed, it may have read the old value. It then
+    # acknowledges anyway, or fails a moment later (error 13117). So its current status alone proves nothing.
     restart = receives and not as_wanted
     if restart:
         conn.execute("STOP REPLICA IO_THREAD", timeout=timeout)
         conn.wait_until("the receiver to stop", lambda: receiver_state(conn) == "OFF", timeout)
     if acknowledging:
-        # Set the flag last: if the disk is too slow, the settings must not look complete.
+        # Enable semi-sync last: if the sync times out on a slow disk, the replica must not look ready to acknowledge.
         conn.execute("SET GLOBAL sync_relay_log = 1", timeout=timeout)
         sync_relay_logs(conn, timeout=timeout)
         conn.execute("SET GLOBAL rpl_semi_sync_replica_enabled = ON", timeout=timeout)

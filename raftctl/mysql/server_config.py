@@ -87,8 +87,8 @@ def member_settings(
         why = "after a start it joins the group only when its controller says so"
         settings.append(Setting("plugin_load_add", "group_replication.so", "Group Replication"))
         settings.append(Setting("loose_group_replication_start_on_boot", "OFF", why))
-    # `loose`: newer versions do not know these, and must start with this file after an upgrade
-    if version < (8, 4, 0):  # the default since 8.4, and the only choice
+    # The prefix `loose_` lets mysqld start with this file after an upgrade to a version without these settings.
+    if version < (8, 4, 0):  # since 8.4, MySQL always uses WRITESET
         why = "replicas apply in parallel"
         settings.append(Setting("loose_binlog_transaction_dependency_tracking", "WRITESET", why))
     if version < (8, 0, 27):

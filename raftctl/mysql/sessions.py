@@ -16,7 +16,7 @@ WATCHER: Final = "raftctl-watcher"
 `end_own_sessions` keeps them."""
 
 _NO_SUCH_THREAD = 1094  # ER_NO_SUCH_THREAD
-_POLL_SECONDS = 0.001  # an idle session ends within this time
+_POLL_SECONDS = 0.001  # a killed idle session ends within this time
 _POLL_SECONDS_MAX = 0.008
 
 

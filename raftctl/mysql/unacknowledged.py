@@ -41,7 +41,7 @@ from raftctl.mysql.binlog import (
 )
 from raftctl.mysql.saved import new_copy
 
-if TYPE_CHECKING:  # the pre-start check needs no connection, and starts faster without the library
+if TYPE_CHECKING:  # the pre-start check needs no connection, and starts faster without importing PyMySQL
     from raftctl.mysql.client import Connection
 
 _FILES = """
@@ -95,10 +95,10 @@ class NotCutReason(enum.StrEnum):
     """Why the unacknowledged transactions are not removed from the binary log."""
 
     NOTHING_LACKS = "nothing-lacks"  # the new primary has everything
-    CLEAN_SHUTDOWN = "clean-shutdown"  # nothing is prepared, so nothing would be rolled back
+    CLEAN_SHUTDOWN = "clean-shutdown"  # after a clean shutdown, InnoDB has no prepared transactions to roll back
     OLDER_FILE = "older-file"  # they are in an earlier file, so a later start has already committed them
     INTERLEAVED = "interleaved"  # a transaction that the new primary has follows them
-    NOT_TRANSACTIONAL = "not-transactional"  # they cannot be rolled back
+    NOT_TRANSACTIONAL = "not-transactional"
     UNREADABLE = "unreadable"
     ENCRYPTED = "encrypted"
     NOT_SAVED = "not-saved"

@@ -116,7 +116,7 @@ class KeepAccounts(Action, frozen=True):
 
     member_list: int
     members: tuple[tuple[str, str], ...]
-    locked: tuple[str, ...] = ()  # these members' accounts are created locked (rule R6)
+    locked: tuple[str, ...] = ()  # the accounts of these members are locked from the start (rule R6)
 
 
 class EnableWrites(Action, frozen=True):
@@ -210,7 +210,7 @@ class ForceGroup(GroupAction, frozen=True):
     """Continue as the only member of a group that has lost its majority."""
 
 
-OPENING = (  # they allow writes, replication or acknowledgements
+OPENING = (  # the actions that allow writes, replication or acknowledgements
     StartReceiver,
     PointTo,
     SetAcknowledging,

@@ -43,12 +43,12 @@ class ForceRefusal(msgspec.Struct, frozen=True):
 class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
     """How a member answered over the API, MySQL and SSH. An empty error means success."""
 
-    facts: MemberFacts | None = None  # its controller's answer to the API
+    facts: MemberFacts | None = None  # what the member's controller answered over the API
     facts_error: str = ""
-    mysql: MySQLObservation | None = None  # its mysqld's answer
+    mysql: MySQLObservation | None = None  # what the member's mysqld answered
     mysql_answers: bool = False  # true also if mysqld refuses the login
     mysql_error: str = ""
-    host_error: str = ""  # of the SSH connection
+    host_error: str = ""  # why the SSH connection failed
 
     @property
     def is_half_copied(self) -> bool:
@@ -164,7 +164,7 @@ def judge_force(
     if refusals:
         return refusals
     known = _known(newest, probes, survivors)
-    # Another person may have forced other survivors, more often.
+    # An excluded member may have a higher incarnation, if somebody ran `force-members` with other survivors.
     latest = max(found.facts.state.incarnation for found in probes.values() if found.facts)
     return ForcePlan(
         cluster=newest.cluster,
@@ -337,7 +337,7 @@ def _excluded_that_answer(
             yield ForceRefusal(ForceReason.EXCLUDED_ANSWERS, f"{name} still answers over {ways} ({fenceable})", name)
             continue
         if found.answers:
-            continue  # it is fenced first
+            continue  # the member is fenced before the survivors continue
         for survivor in sorted(survivors):
             if why := _hears(rules, probes[survivor], members[name]):
                 yield ForceRefusal(
@@ -389,7 +389,7 @@ def _losses(
     elif (
         rules.proves_all_acknowledged(state, reporters)
         and target in reporters
-        and state.required_gtids <= held[target]  # older acknowledged writes may exist only where the primary had them
+        and state.required_gtids <= held[target]  # older acknowledged writes may have been only on the primary
         and all(held[m] <= held[target] for m in reporters)
     ):
         yield f"the survivors have every write that {primary} acknowledged. Writes on any newer primary are lost"

@@ -14,7 +14,7 @@ from raftctl.planner.view import ClusterView
 
 _REMEMBERED = 256
 _CHECK_SECONDS_MIN = 0.1
-_CHECK_SECONDS_MAX = 0.5  # a suspended host may have slept through the end of the lease
+_CHECK_SECONDS_MAX = 0.5  # check often: the lease may have ended while the host was suspended
 
 
 class Lease:

@@ -69,7 +69,7 @@ class Membership:
         None means that there is nothing to do now."""
         if state.phase is not Phase.STEADY and not (state.phase is Phase.PROMOTING and state.is_short_of_replicas()):
             return None
-        for member, uuid in state.rebuilds.items():  # a promotion may wait for this replica
+        for member, uuid in state.rebuilds.items():  # also during a promotion, which may wait for this replica
             if _is_rebuilt(state, view, member, uuid):
                 return CompleteRebuild(based_on=state.version, member=member)
         if state.phase is not Phase.STEADY:
@@ -95,7 +95,7 @@ class Membership:
             return None
         voters, learners = _without(view.voters, name), _without(view.learners, name)
         if not voters:
-            return None  # after a forced membership: the others become voters first
+            return None  # the only voter (after `force-members`) stays until other members are voters
         if (voters, learners) != (view.voters, view.learners):
             return Reshape(voters, learners)
         return RemoveMember(based_on=state.version, member=name)
@@ -318,7 +318,7 @@ def _join(state: ClusterState, view: ClusterView) -> Step | Reshape | None:
         if name not in (*view.voters, *view.learners):
             return Reshape(view.voters, (*view.learners, name))
         if name in view.learners:
-            # Its log is complete up to this decision, so as a voter it does not delay commits.
+            # The learner's Raft log has reached the current state, so as a voter it will not delay decisions.
             if report is not None and report.version == state.version:
                 return Reshape((*view.voters, name), _without(view.learners, name))
         elif name in state.joining and _does_its_duty(state, view, name):

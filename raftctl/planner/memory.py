@@ -41,9 +41,9 @@ from raftctl.planner.stalls import (
     stalled_group,
 )
 
-FIRST_WRITE_SECONDS: Final = 1.0  # after a promotion, clients that want to write have done so by then
-ACCOUNTS_SECONDS: Final = 30.0  # between two checks that all replication accounts exist
-DISK_WAITS_SECONDS: Final = 1.0  # a disk that waits for less may just be busy
+FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
+ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist
+DISK_WAITS_SECONDS: Final = 1.0  # a shorter wait for the disk may only mean that it is busy
 _SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
@@ -99,9 +99,9 @@ class Memory:
         self.proofs = Proofs()
         self.report = MemberReport(member=me, seq=0, version=0, epoch=0)
         self.failure = ""
-        self._not_rebuilt = ""  # why the last attempt failed
+        self._not_rebuilt = ""  # why the last rebuild failed
         self._lock_wait = False  # the last action timed out waiting for a lock
-        self._may_commit = True  # mysqld may accept writes, or a commit may wait. Nobody knows before the first answer
+        self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
         self._is_starting = False
         self._accounts_at = now
         self._opened_at = float("-inf")
@@ -122,7 +122,7 @@ class Memory:
         The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
         self.proofs = self.proofs.in_session(probe.session)
         if state.epoch != self.report.epoch:
-            self.failure = ""  # it is about an earlier primary
+            self.failure = ""  # the failure is from an earlier epoch
         seen, self._is_starting = probe.observation, known.started_read_only
         for detector in (
             self._commits,
@@ -237,7 +237,7 @@ class Memory:
         )
 
     def _error(self, plan: LocalPlan) -> str:
-        waits = any(isinstance(action, Rebuild) for action in plan.actions)  # perhaps for a person
+        waits = any(isinstance(action, Rebuild) for action in plan.actions)  # a failed rebuild may wait for an operator
         return self.failure or (self._not_rebuilt if waits else "")
 
     def rest_seconds(self, state: ClusterState, now: float) -> float:

@@ -6,7 +6,7 @@ from typing import Final
 
 STEADY_SECONDS: Final = 0.5  # the pause between two observations while nothing changes
 CHANGING_SECONDS: Final = 0.02  # the shortest pause during a change
-RETRY_SECONDS: Final = 0.2  # after an action failed
+RETRY_SECONDS: Final = 0.2  # the pause after a failed action
 _SHARE: Final = 0.05
 
 

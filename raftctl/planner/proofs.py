@@ -81,7 +81,7 @@ class Proofs(msgspec.Struct, frozen=True):
             case KeepAccounts(member_list):
                 return replace(self, accounts=member_list, locked=None)  # verify again that the new accounts are locked
             case CheckAccounts() if answer:
-                return replace(self, accounts=None)  # KeepAccounts creates them again
+                return replace(self, accounts=None)  # accounts are missing: KeepAccounts creates them again
             case BecomeSource(acks):
                 return replace(self, source_acks=acks)
             case _:
@@ -96,7 +96,7 @@ class Proofs(msgspec.Struct, frozen=True):
                 return replace(self, source_acks=None)
             case FoundGroup() | JoinGroup():  # mysqld may still be joining
                 return replace(self, stopped_epoch=0, primary_executed=None)
-            case StartReceiver():  # the receiver may run anyway, and then the primary's answer is too old
+            case StartReceiver():  # the receiver may have started anyway, which makes `primary_executed` outdated
                 return replace(self, primary_executed=None)
             case _:
                 return self

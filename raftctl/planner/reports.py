@@ -19,7 +19,7 @@ class _Kept(msgspec.Struct):
     heard_since: float
     receiving_at: float
     first: MemberReport
-    marked: MemberReport  # this report becomes `earlier` next
+    marked: MemberReport  # becomes `earlier` when it is CAUGHT_UP_SECONDS old
     marked_at: float
     earlier: MemberReport | None = None
 

@@ -16,10 +16,10 @@ APPLIER_REST_SECONDS: Final = 5.0  # the first pause before a stopped applier is
 APPLIER_REST_SECONDS_MAX: Final = 60.0
 JOIN_SECONDS: Final = 2.0  # the shortest time between two attempts to join a MySQL group
 JOIN_SECONDS_MAX: Final = 120.0
-SLOW_GROUP_SECONDS: Final = 3.0  # then an empty transaction shows whether the group works
-STALLED_GROUP_SECONDS: Final = 60.0  # commits may wait almost as long while MySQL deletes many binary logs
-HANGING_SECONDS: Final = 30.0  # a mysqld that does not answer its controller may still serve clients
-CLOSED_SECONDS: Final = 5.0  # a new primary that has applied everything is writable before that
+SLOW_GROUP_SECONDS: Final = 3.0  # if commits wait this long, an empty transaction tests the group
+STALLED_GROUP_SECONDS: Final = 60.0  # a working group may stall almost this long while MySQL purges many binary logs
+HANGING_SECONDS: Final = 30.0  # wait this long for a mysqld that does not answer: it may still serve clients
+CLOSED_SECONDS: Final = 5.0  # a new primary that has applied everything becomes writable within this time
 JOINED_SECONDS: Final = 10.0  # a member that has been online for this time has joined successfully
 
 
@@ -31,7 +31,7 @@ class StalledCommits:
         self._since: float | None = None
         self._patience = FLUSH_AFTER_SECONDS
         self._clients = 0
-        self.replica_connected = False  # another one, while these commits waited
+        self.replica_connected = False  # an additional replica has connected while commits were waiting
 
     def note(self, seen: MySQLObservation | None, now: float) -> None:
         waiting = seen.gtid_owned if seen is not None and seen.semi_sync.wait_sessions else GTIDSet()

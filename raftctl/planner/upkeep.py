@@ -15,7 +15,7 @@ from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView, has_writes_to_save
 
-AGAIN_SECONDS = 30.0  # from the last state change to a switchover because of damaged data
+AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
 
 
 def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> Verdict:

@@ -13,7 +13,7 @@ UP_STATES = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.JOININ
 
 
 CAUGHT_UP_SECONDS = 1.0  # a replica has nearly caught up if it holds what the primary had this long ago
-LAG_SECONDS_MAX = 5.0  # a replica that is further behind should not take over: writes wait until it has applied all
+LAG_SECONDS_MAX = 5.0  # a replica with more lag should not take over: writes would wait until it has caught up
 
 
 class Seen(msgspec.Struct, frozen=True, kw_only=True):

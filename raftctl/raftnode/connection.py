@@ -39,7 +39,7 @@ _FRAME_FULL_BYTES: Final = 1 << 20
 _READ_BYTES: Final = 64 << 10
 MAX_MESSAGE_BYTES: Final = MAX_FRAME_BYTES - _FRAME_FULL_BYTES - 64
 
-# Reasons for which the peer's own process or kernel ended a connection.
+# Close reasons that mean: the peer's own process or kernel ended the connection.
 EOF: Final = "eof"
 RESET: Final = "reset"
 

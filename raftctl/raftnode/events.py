@@ -16,7 +16,7 @@ class NodeEventKind(enum.StrEnum):
     SNAPSHOT_TOO_LARGE = "snapshot-too-large"  # the log was not compacted
     PEER_CONNECTED = "peer-connected"
     PEER_DISCONNECTED = "peer-disconnected"
-    CONNECTION_REFUSED = "connection-refused"  # by this node, for a reason of `wire.PeerRefusal`
+    CONNECTION_REFUSED = "connection-refused"  # this node refused; `wire.PeerRefusal` lists the reasons
     REFUSED_BY_PEER = "refused-by-peer"
     ACCEPT_FAILED = "accept-failed"
 

@@ -32,7 +32,7 @@ class PeerAddress:
         Waits for the lookup only if no address is known yet. Raises OSError or UnicodeError."""
         if self._is_name and (self._running is None or self._running.done()):
             self._running = Future()
-            self._running.set_running_or_notify_cancel()  # cancelling a task that waits does not cancel it
+            self._running.set_running_or_notify_cancel()  # so that a cancelled caller does not cancel this future
             # A daemon thread, because asyncio's own threads would keep the process from ending.
             try:
                 threading.Thread(target=self._look_up, args=(self._running,), daemon=True, name="name-lookup").start()

@@ -45,7 +45,7 @@ __all__ = ["COMPACT_AFTER_BYTES", "MAX_COMMAND_BYTES", "NodeStopped", "ProposalL
 
 MAX_COMMAND_BYTES: Final = 1 << 20
 MAX_SNAPSHOT_BYTES: Final = 8 << 20
-COMPACT_AFTER_BYTES: Final = 512 << 10  # a restarted controller applies the whole log at once
+COMPACT_AFTER_BYTES: Final = 512 << 10  # small, because a restarted controller applies the whole log at once
 INQUIRY_SECONDS: Final = 1.5  # a little longer than one connection attempt
 
 
@@ -124,7 +124,7 @@ class RaftNode:
         self._on_app_message = on_app_message
         self._on_role_change = on_role_change
         self._on_superseded = on_superseded
-        self._takes_part = False  # until then messages are ignored; Raft repeats them
+        self._takes_part = False  # while False, incoming messages are ignored; Raft sends them again
         self._is_superseded = False
         self._clock = clock
         self._rng = rng or random.Random()  # noqa: S311 (timeouts and back-off, not secrets)
@@ -270,7 +270,7 @@ class RaftNode:
         They then travel together with the messages that `send_app` has queued, so each peer wakes up only once."""
         if self._raft.role is Role.LEADER:
             self._input(self._raft.heartbeat, self._clock())
-            self._disarm_timer()  # `_drain` sets it for the next heartbeat
+            self._disarm_timer()  # `_drain` sets the timer again for the next heartbeat
             self._drain()
 
     def set_peers(self, peers: Mapping[str, Address], uids: Mapping[str, str] | None = None) -> None:
@@ -343,7 +343,7 @@ class RaftNode:
             else:
                 self._transport.drop(peer, "speaks-for-another-node")
                 return
-        if len(bodies) < len(messages):  # the others change nothing in Raft
+        if len(bodies) < len(messages):  # at least one message was for Raft; an AppMessage changes nothing there
             self._drain()
         for body in bodies:
             self._deliver(peer, body)
@@ -391,7 +391,7 @@ class RaftNode:
     def _input(self, method: Callable[..., None], *arguments: Any) -> None:
         try:
             method(*arguments)
-        except Exception as error:  # noqa: BLE001 (a broken invariant: the next step could break a promise)
+        except Exception as error:  # noqa: BLE001 (an invariant is broken, so it is unsafe to continue)
             self._on_fatal(error)
 
     # --- output ---------------------------------------------------------------------------------------

@@ -40,10 +40,10 @@ from raftctl.tls import FilePath, Subject, client_context, server_context, why_n
 CONNECT_TIMEOUT: Final = 1.0
 BACKOFF_MIN: Final = 0.020
 BACKOFF_MAX: Final = 1.0
-BACKOFF_MIN_KNOCKING: Final = 0.100  # longer than the dialler needs to reconnect by itself
-RENEWAL_SECONDS_MAX: Final = 5.0  # to wait for one peer to reconnect before the next connection is replaced
-# Why a connection ended. After the first two reasons the peer's process still runs.
-RENEWED: Final = "certificates-changed"  # closed here, to reconnect with the new ones
+BACKOFF_MIN_KNOCKING: Final = 0.100  # longer than the dialling node needs to reconnect without a knock
+RENEWAL_SECONDS_MAX: Final = 5.0  # how long `set_tls` waits for one peer to reconnect before it goes to the next
+# Why a connection ended. After RENEWED and REPLACED, the peer's process still runs.
+RENEWED: Final = "certificates-changed"  # this node closed it, to reconnect with the new certificates
 REPLACED: Final = "replaced"  # the peer noticed first that the connection was dead, and opened another one
 RESTARTED: Final = "restarted"  # the peer has restarted; this connection led to its earlier process
 _REPORT_INTERVAL: Final = 60.0
@@ -74,7 +74,7 @@ class _Peer:
         self.node_id = node_id
         self.address = address
         self.ip = PeerAddress(address.host)
-        self.subject = Subject(node_id, uid)  # the subject of its certificate
+        self.subject = Subject(node_id, uid)  # the subject that the peer's certificate must have
         self.connection: PeerConnection | None = None
         self.hung_up_at: float | None = None
         self.connected = asyncio.Event()
@@ -273,7 +273,6 @@ class PeerTransport:
         while True:
             if peer.connection is None:
                 peer.knocked.clear()
-                # UnicodeError: the configured address is no host name
                 try:
                     await self._dial(peer)
                 except ssl.SSLCertVerificationError as error:
@@ -284,7 +283,7 @@ class PeerTransport:
                         detail,
                         reason=PeerRefusal.CERTIFICATE,
                     )
-                except (OSError, TimeoutError, UnicodeError):
+                except (OSError, TimeoutError, UnicodeError):  # UnicodeError: the configured host name is invalid
                     pass
                 peer.asked.set()
             if peer.connection is not None:

@@ -29,7 +29,7 @@ class Proposals:
     """Callers that wait until their proposed entry is applied."""
 
     def __init__(self) -> None:
-        self._waiting: dict[int, tuple[int, asyncio.Future[Any]]] = {}  # by index; with the entry's term
+        self._waiting: dict[int, tuple[int, asyncio.Future[Any]]] = {}  # log index -> (the entry's term, future)
 
     def wait(self, index: int, term: int, timeout: float) -> asyncio.Future[Any]:
         """Return a future for the result of applying the entry.

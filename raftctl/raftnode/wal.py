@@ -23,8 +23,8 @@ from raftctl.errors import CorruptLogError, RaftctlError
 from raftctl.raftnode.wal_records import Batch, FileHeader, Recovered, encode_record, read_log
 
 FORMAT_VERSION: Final = 1
-# The file grows in steps of this size: fdatasync is faster if the file did not grow, as it need not wait for the
-# journal.
+# The file grows in steps of this size. If a write does not change the file's size, fdatasync is faster:
+# it need not wait for the file system's journal.
 ALLOCATE_BYTES: Final = 256 << 10
 FILE_NAME: Final = "raft.wal"
 LOCK_NAME: Final = "lock"
@@ -57,7 +57,7 @@ class Wal:
         self._header = header
         self._fd = -1
         self._crc = 0
-        self._base_index = 0  # of the snapshot
+        self._base_index = 0  # index of the last entry that the snapshot covers
         self._last_index = 0
         self._failed = False
         self._allocated_bytes = 0  # the file's size, including zeros after the last record
@@ -126,8 +126,8 @@ class Wal:
         Raises WalWriteError or CorruptLogError, after which the process must end."""
         self._require_usable()
         before = (self.size_bytes, self._crc)
-        found = self._read()  # from the file, so that the entries need not be in memory twice
-        if (self.size_bytes, self._crc) != before:  # a log in use was synced completely, so this is no torn write
+        found = self._read()  # read the entries from the file, so that this class need not keep a second copy
+        if (self.size_bytes, self._crc) != before:  # every write was synced, so a difference means damage
             self._failed = True
             raise CorruptLogError(
                 f"{self._path}: it ends at byte {self.size_bytes}, but {before[0]} bytes were written",
@@ -174,8 +174,8 @@ class Wal:
             self._fd = os.open(self._path, os.O_WRONLY)
             os.ftruncate(self._fd, self.size_bytes)  # remove a torn tail and the zeros allocated ahead
             self._allocated_bytes = self.size_bytes
-            # The content may only be in the page cache, if a process was killed between write and fsync. From now on
-            # others depend on it, so it must be on disk.
+            # If a process was killed between write and fsync, the content may be only in the page cache. From now on,
+            # other nodes rely on this content, so it must be on disk.
             os.fsync(self._fd)
         except OSError as error:
             self._close_file()

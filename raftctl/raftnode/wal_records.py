@@ -104,13 +104,13 @@ class _Scan:
     def __init__(self, path: Path, data: bytes) -> None:
         self._path = path
         self._data = data
-        self._data_end = len(data.rstrip(b"\0"))  # the last record may end in zeros, and so end after this
+        self._data_end = len(data.rstrip(b"\0"))  # if the last record ends in zeros, it extends past this offset
         self.offset = 0
         self.crc = 0
 
     def header(self) -> FileHeader:
         payload = self.next()
-        if payload is None:  # the file was complete when it was renamed, so a torn first record is damage too
+        if payload is None:  # a new file is complete before it is renamed, so this cannot be an interrupted write
             raise self.corrupt("its first record is missing or damaged")
         try:
             return msgspec.msgpack.decode(payload, type=FileHeader)

@@ -102,7 +102,7 @@ class WalWriter:
                 else:
                     self._wal.compact(item)
                     self._tell(partial(self._on_compacted, item))
-        except BaseException as error:  # noqa: BLE001 (the thread's edge: the node must not continue without a log)
+        except BaseException as error:  # noqa: BLE001 (any error is fatal: the node must not continue without a log)
             self._on_fatal(error)
 
     def _tell(self, report: Callable[[], None]) -> None:

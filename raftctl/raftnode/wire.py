@@ -36,14 +36,14 @@ class PeerRefusal(enum.StrEnum):
 
     VERSION = "protocol-version"
     CLUSTER = "wrong-cluster"
-    STALE_INCARNATION = "stale-incarnation"  # the refused side missed a forced membership change (rule R10)
-    NEWER_INCARNATION = "newer-incarnation"  # the refusing side missed one
-    OTHER_BRANCH = "other-branch"  # two forced membership changes with the same number: neither side missed one
+    STALE_INCARNATION = "stale-incarnation"  # the refused node missed a `force-members` (rule R10)
+    NEWER_INCARNATION = "newer-incarnation"  # the node that refuses missed a `force-members`
+    OTHER_BRANCH = "other-branch"  # the nodes follow different `force-members` runs with the same incarnation
     UNKNOWN_PEER = "unknown-peer"
     MALFORMED = "malformed"
     OVERSIZED = "oversized-frame"
     SLOW = "handshake-timeout"
-    CERTIFICATE = "certificate"  # not from the cluster's authority, expired, or another host's
+    CERTIFICATE = "certificate"  # it is not from the cluster's authority, has expired, or belongs to another host
 
 
 class ProtocolViolation(Exception):
@@ -108,12 +108,12 @@ class _Hello(msgspec.Struct, frozen=True, array_like=True, tag="hello"):
 
 class _Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     reason: str
-    incarnation: int  # of the refusing side
-    branch: str  # likewise
+    incarnation: int  # the incarnation of the node that refuses
+    branch: str  # the branch of the node that refuses
 
 
 _encode = msgspec.msgpack.Encoder().encode
-# What decoding may raise on bytes from strangers: malformed, wrong type, not UTF-8, nested thousands of levels deep.
+# Errors from decoding untrusted bytes: malformed, wrong type, not UTF-8, or nested thousands of levels deep.
 _UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
 
@@ -223,7 +223,7 @@ def _whose(certified: Subject | None, said: Subject) -> str:
 def _reason(text: str) -> PeerRefusal:
     try:
         return PeerRefusal(text)
-    except ValueError:  # a reason that only a later version knows
+    except ValueError:  # a reason that only a newer raftctl version knows
         return PeerRefusal.VERSION
 
 

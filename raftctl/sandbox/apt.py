@@ -76,7 +76,7 @@ def _debian_mirrors(codename: str) -> list[tuple[str, str]]:
     mirrors = []
     for line in listing.stdout.splitlines():
         uri, release, component, origin, signed_by = line.split("|", 4)
-        # apt expands ORIGIN only after it has fetched the machine's own lists once
+        # apt prints "$(ORIGIN)" unexpanded until it has fetched the machine's package lists once
         if component == "main" and release == codename and origin in ("Debian", "$(ORIGIN)"):
             mirrors.append((uri, signed_by if signed_by.startswith("/") else ""))
     return mirrors
@@ -109,7 +109,7 @@ class PrivateApt:
             "Dir::State::status": here / "status",
             "Dir::Cache": here / "cache",
             "Dir::Etc::main": "/dev/null",
-            "Dir::Etc::parts": "/dev/null",  # hooks there need root and the system's own cache
+            "Dir::Etc::parts": "/dev/null",  # the hooks in apt.conf.d need root and the system's own cache
             "Dir::Etc::preferences": "/dev/null",
             "Dir::Etc::preferencesparts": "/dev/null",
             # otherwise apt switches to the user _apt, who cannot write here, and prints a warning

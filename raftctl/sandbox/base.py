@@ -22,7 +22,7 @@ from raftctl.sandbox.network import cuts
 
 CALL_S: Final = 5.0  # one request to a host's service manager
 KILL_S: Final = 30.0  # the kernel frees a killed mysqld's memory before the process disappears
-STOP_S: Final = 120.0  # for the switchover, and for mysqld to write its memory to disk
+STOP_S: Final = 120.0  # time for a switchover, and for mysqld to write its memory to disk
 
 
 class Target(enum.StrEnum):
@@ -184,7 +184,7 @@ class AnySandbox(abc.ABC):
         elif host.is_on():
             self._require_running(host)
             configured = host.configured_units(timeout=CALL_S)
-            for unit in map(Unit, host.units()):  # also those that are configured only later
+            for unit in map(Unit, host.units()):  # also unmask units that are not configured yet
                 host.services.unmask(unit, timeout=CALL_S)
                 if unit in configured:
                     host.services.start(unit, timeout=CALL_S)

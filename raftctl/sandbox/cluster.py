@@ -125,7 +125,7 @@ class Sandbox(AnySandbox):
         """Kill processes that survived the supervisor, and check the host's ports."""
         host.power_off(timeout=KILL_S)
         if self._network:
-            return  # no other process uses its namespace
+            return  # the host has its own network namespace, so no other process can hold its ports
         member = self.layout.member(host.name)
         ports = (member.mysql_port, member.admin_port, member.raft_port, member.api_port)
         deadline = time.monotonic() + _PORTS_S  # a process that was just killed may still be closing its sockets
@@ -149,7 +149,7 @@ def open_sandbox(directory: Path) -> AnySandbox:
     Raises UsageError if this user has no such sandbox, and HostError if Docker is needed but does not answer."""
     directory = directory.resolve()
     layout = layouts.load(directory)
-    if os.geteuid() not in (0, directory.stat().st_uid):  # its processes would be invisible and look dead
+    if os.geteuid() not in (0, directory.stat().st_uid):  # that user's processes would be invisible and look dead
         raise UsageError(f"{directory} is another user's sandbox", hint="run this as that user, or as root")
     return _sandbox(directory, layout)
 

@@ -54,7 +54,7 @@ class ContainerSandbox(AnySandbox):
 
     def _make_ready(self, member: SandboxMember) -> None:
         host = self.host(member.name)
-        self._wait_until_up(host)  # systemd may not answer earlier
+        self._wait_until_up(host)  # until then, systemd may not answer systemctl
         if member.witness:
             host.run(["systemctl", "mask", "--now", "mysql.service"])
         keys, own = f"/home/{CONTAINER_USER}/.ssh/authorized_keys", self._key(".pub").read_text().strip()
@@ -87,7 +87,7 @@ class ContainerSandbox(AnySandbox):
             file.write(host.run(["cat", "/root/key"]))
         public = host.run(["cat", "/root/key.pub"])
         host.run(["rm", "/root/key", "/root/key.pub"])
-        self._key(".pub").write_bytes(public)  # last: if it exists, both files exist
+        self._key(".pub").write_bytes(public)  # write this file last: if it exists, the private key exists too
 
     def _write_known_hosts(self) -> None:
         lines = []

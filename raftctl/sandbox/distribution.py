@@ -24,7 +24,7 @@ from raftctl.mysql.version import ServerVersion
 from raftctl.sandbox.apt import AptSource, Package, PrivateApt, Progress, ignore_progress, sources
 
 _PLUGINS = ("semisync_source.so", "semisync_replica.so", "mysql_clone.so", "group_replication.so")
-# Per distribution release: packages to install with dependencies, and packages of which only the files are needed
+# One pair per distribution release: packages to unpack with their dependencies, and packages to unpack without them.
 _PACKAGE_SETS = (
     (("mysql-server-core", "mysql-client-core"), ()),
     (("mysql-server-core-8.4", "mysql-client-core-8.4"), ("mysql-server-8.4",)),
@@ -40,8 +40,8 @@ class MySQLDistribution(msgspec.Struct, frozen=True):
 
     version: tuple[int, int, int]
     origin: str  # where it comes from, for messages
-    mysqld: tuple[str, ...]  # the program; a fetched one is started through its own loader
-    options: tuple[str, ...]  # where its own files are
+    mysqld: tuple[str, ...]  # the command; a downloaded mysqld starts through its own dynamic loader
+    options: tuple[str, ...]  # options that tell mysqld where its own files are
     client_argv: tuple[str, ...]  # the `mysql` program; append options
     template: str = ""  # an initialised data directory, "" if there is none yet
 
@@ -96,7 +96,7 @@ def find_or_fetch(progress: Progress = ignore_progress) -> MySQLDistribution:
 
 
 def _installed(cache: Path, progress: Progress) -> MySQLDistribution | None:
-    path = os.environ.get("PATH", os.defpath) + ":/usr/sbin:/usr/libexec"  # plain users often lack sbin
+    path = os.environ.get("PATH", os.defpath) + ":/usr/sbin:/usr/libexec"  # a normal user's PATH often lacks sbin
     mysqld, client = shutil.which("mysqld", path=path), shutil.which("mysql", path=path)
     if mysqld is None or client is None:
         return None
@@ -116,7 +116,7 @@ def _installed(cache: Path, progress: Progress) -> MySQLDistribution | None:
         with _new_entry(entry) as building:
             _initialize_with_mysqld(found, building / "template")
     except HostError:
-        # AppArmor may allow a packaged mysqld only /var/lib/mysql. Then it is useless here; fetch another one.
+        # AppArmor may restrict an installed mysqld to /var/lib/mysql. The caller then downloads another mysqld.
         return None
     return msgspec.structs.replace(found, template=str(entry / "template"))
 
@@ -255,7 +255,7 @@ def _initialize_with_mysqld(distribution: MySQLDistribution, datadir: Path) -> N
     if result.returncode != 0:
         lines = [line for line in result.stderr.splitlines() if "[ERROR]" in line] or result.stderr.splitlines()
         raise HostError(f"mysqld cannot initialise {datadir}: {lines[0] if lines else 'no output'}")
-    # otherwise all copies of this directory would have the same server_uuid
+    # Remove auto.cnf: otherwise all copies of this directory would have the same server_uuid.
     (datadir / "auto.cnf").unlink(missing_ok=True)
 
 

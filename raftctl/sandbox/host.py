@@ -75,7 +75,7 @@ class SandboxHost:
             probe.settimeout(1.0)
             try:
                 probe.connect(str(self.socket))
-            except TimeoutError:  # frozen, and its queue of connections is full
+            except TimeoutError:  # the supervisor is frozen, and its queue of connections is full
                 return True
             except OSError:
                 return False
@@ -93,7 +93,7 @@ class SandboxHost:
         Raises HostError if the supervisor does not start within `timeout` seconds."""
         deadline = time.monotonic() + timeout
         enter = ["nsenter", f"--net=/run/netns/{self._namespace}"] if self._namespace else []
-        # without site-packages: it only needs the standard library, and uses less memory this way
+        # -S skips site-packages, which saves memory: the supervisor needs only the standard library
         python = [sys.executable, "-I", "-S", raftctl.sandbox.supervisor.__file__, str(self._config)]
         with self._log.open("ab") as log:
             # setsid forks, so the supervisor is not a child of this process and survives it
@@ -120,13 +120,13 @@ class SandboxHost:
         deadline = time.monotonic() + timeout
         dying: dict[int, HeldProcess] = {}
         while held := self._held():
-            for process in held:  # as in a power cut, no process may live to see another one die
+            for process in held:  # stop all first: in a power cut, no process can react to the death of another
                 process.send(signal.SIGSTOP)
             for process in held:
                 process.send(signal.SIGKILL)
                 dying[process.pid] = process
             _pause(deadline, f"processes {[process.pid for process in held]} of {self.name} survive SIGKILL")
-        # A dying process loses its environment, and so the mark, before it closes its files.
+        # Wait for each one: a dying process loses its environment, so `_held` misses it while its files are still open.
         for process in dying.values():
             process.kill(timeout=max(0.0, deadline - time.monotonic()))
 

@@ -21,7 +21,7 @@ class MySQLPlace(msgspec.Struct, frozen=True):
 
     directory: Path  # holds my.cnf, data/, run/ and log/
     server_id: int
-    address: str  # it listens there, and other members connect there
+    address: str  # mysqld listens on this address, and other members connect to it
     port: int
     admin_port: int
 

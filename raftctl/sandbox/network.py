@@ -120,7 +120,7 @@ class NamespaceNetwork:
                 _ip("netns", "add", space)
                 _ip("-n", space, "link", "set", "lo", "up")
                 self._plug("eth0", space, f"port{number}", self.address(member))
-        if not is_built:  # last: if this interface exists, everything exists
+        if not is_built:  # do this last: `is_built` takes this interface as proof that the network is complete
             self._plug(self._outside, "", "outside", self.outside_address)
 
     def _plug(self, interface: str, space: str, port: str, address: str) -> None:
@@ -128,7 +128,7 @@ class NamespaceNetwork:
 
         The namespace "" is the machine's own."""
         inside = ("-n", space) if space else ()
-        # The kernel needs some time to remove the interface of a namespace that was just deleted.
+        # The port may still exist: the kernel needs some time to remove the interfaces of a deleted namespace.
         with contextlib.suppress(HostError):
             _ip("-n", self._switch, "link", "del", port)
         _ip(*inside, "link", "add", interface, "type", "veth", "peer", "name", port, "netns", self._switch)

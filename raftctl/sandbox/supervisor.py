@@ -197,7 +197,7 @@ class Supervisor:
     """The supervisor's main loop. One thread answers requests and restarts child processes."""
 
     def __init__(self, config: dict[str, Any]) -> None:
-        # for RESTART mysqld exits with status 16 only if this variable names its parent
+        # On RESTART, mysqld exits with status 16 only if MYSQLD_PARENT_PID is the pid of its parent.
         environment = dict(os.environ) | {"MYSQLD_PARENT_PID": str(os.getpid())}
         self._units = {name: SupervisedUnit(name, spec, environment) for name, spec in config["units"].items()}
         self._selector = selectors.DefaultSelector()

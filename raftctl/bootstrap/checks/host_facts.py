@@ -65,17 +65,17 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     plugins: frozenset[str]
     gtid_executed: GTIDSet
     gtid_purged: GTIDSet
-    tables: UserTables | None  # None if only raftctl's account could log in: it does not see them
+    tables: UserTables | None  # None if only raftctl's account could log in: that account cannot see user tables
     tls: bool
     verifiable: bool = True  # replicas can verify its certificate
     channels: tuple[ReplicationChannel, ...] = ()
-    missing_privileges: tuple[str, ...] = ()  # those that the DBA's account would need to create raftctl's account
+    missing_privileges: tuple[str, ...] = ()  # privileges that the DBA's account lacks to create raftctl's account
     own_account: bool = False  # raftctl's account works
-    cloning: bool = False  # a copy of another server's data is replacing its own
+    cloning: bool = False  # a running CLONE is replacing this server's data
     unused: bool = False  # it contains nothing except what its installation created
-    data_bytes: int = 0  # the size of a copy; 0 if unknown
+    data_bytes: int = 0  # estimated size of a CLONE from this server; 0 if unknown
     group: GroupView | None = None  # the MySQL group that it is in
-    group_received: GTIDSet = GTIDSet()  # what it has received from a MySQL group, also if it has left that
+    group_received: GTIDSet = GTIDSet()  # GTIDs received from a MySQL group, even if the server has left the group
 
 
 class HostFacts(msgspec.Struct, kw_only=True):
@@ -90,20 +90,20 @@ class HostFacts(msgspec.Struct, kw_only=True):
     ports_taken: tuple[str, ...] = ()  # raftctl's ports, if another program listens on them
     config: ControllerConfig | None = None
     config_error: str = ""
-    secrets: Secrets | None = None  # the controller's
-    has_log: bool = False  # the controller has run before
+    secrets: Secrets | None = None  # the secrets that are installed for the controller
+    has_log: bool = False  # a Raft log exists, so the controller has run before
     restart_pending: bool = False  # an interrupted bootstrap has not restarted the controller yet
-    certificate: bytes = b""  # the controller's; empty if there is none
+    certificate: bytes = b""  # the controller's certificate; empty if there is none
     certificate_days_left: float | None = None
     authorities: bytes = b""  # the certificate authorities that the controller trusts
     authority_days_left: float | None = None
     measures: Measures | None = None
     measures_error: str = ""
-    addresses: tuple[str, ...] = ()  # the host's own; only collected if its mysqld listens only on loopback
+    addresses: tuple[str, ...] = ()  # the host's IP addresses; only collected if mysqld listens only on loopback
     mysql: ServerFacts | None = None
     mysql_error: str = ""
     mysql_hint: str = ""
-    mysql_bound: str = ""  # only collected if mysqld does not run: its address in raftctl's option file
+    mysql_bound: str = ""  # bind_address in raftctl's option file; only collected if mysqld does not run
     mysql_denied: bool = False  # mysqld answers, but refuses both accounts
 
     @property
@@ -206,7 +206,7 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
                 raise
             conn, is_admin = own_conn, False
         with conn, own_conn or contextlib.nullcontext():
-            # if raftctl's account lacks a privilege, report that it does not work: then bootstrap repairs it
+            # If raftctl's account lacks a privilege, report the account as broken, so that bootstrap repairs it.
             is_able = own_conn is not None and not (is_admin and _missing_privileges(own_conn, needed))
             found.mysql = mysql_facts(conn, is_admin=is_admin, own_account=is_able)
     except MySQLError as error:

@@ -44,7 +44,7 @@ SWITCHED_SETTINGS = {
     "super_read_only": frozenset({"super_read_only", "read_only"}),
     "sync_relay_log": frozenset({"sync_relay_log"}),
 }
-# A member of a working MySQL group needs these only at its next start. No commit waits for its relay log.
+# A member of a running MySQL group needs these settings only at its next start. No commit waits for its relay log.
 NOT_IN_A_GROUP = (
     "super_read_only",
     "skip_replica_start",
@@ -53,7 +53,7 @@ NOT_IN_A_GROUP = (
     "sync_relay_log",
 )
 ADVISED_SETTINGS = ("replica_net_timeout",)
-REQUIRED_PLUGINS = {  # and the files that contain them
+REQUIRED_PLUGINS = {  # plugin name -> library file
     "rpl_semi_sync_source": "semisync_source.so",
     "rpl_semi_sync_replica": "semisync_replica.so",
     "clone": "mysql_clone.so",
@@ -140,7 +140,7 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, in_group: 
     yield from _version(host, found.mysql, in_group=in_group)
     if is_to_be_configured(found):
         yield _new_settings(host, found.mysql, in_group=in_group)
-        if found.mysql.group is not None:  # it is adopted without a restart
+        if found.mysql.group is not None:  # a running MySQL group is adopted without restarting mysqld
             yield from _network(host, found.mysql)
         else:
             yield from _port(host, found.mysql)
@@ -308,7 +308,7 @@ def _same(name: str, actual: str, expected: str) -> bool:
 
 
 def _plugins(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> Iterator[Finding]:
-    # An adopted group has no semi-sync plugins before its next start, and does not need them.
+    # Members of an adopted group load the semi-sync plugins only at their next start, and work without them.
     required = ({} if mysql.group is not None else REQUIRED_PLUGINS) | (GROUP_PLUGINS if in_group else {})
     missing = [plugin for plugin in required if plugin not in mysql.plugins]
     if missing:

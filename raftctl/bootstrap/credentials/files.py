@@ -115,7 +115,7 @@ def _authority(directory: Path, *, now: dt.datetime) -> KeyPair | None:
     """Return the certificate authority, None if a new one is needed."""
     left = days_left(_HERE.read_file(str(directory / "ca.crt")) or b"", now=now)
     if left is not None and left <= 0:
-        return None  # do not check its key: an interrupted renewal may have written the new one already
+        return None  # expired; skip the key check, because an interrupted renewal may have replaced the key already
     authority = read_pair(directory, "ca")
     if authority is None:
         if (directory / "secrets.json").exists():
@@ -143,7 +143,7 @@ def save(directory: Path, files: Mapping[str, bytes]) -> None:
 def files_of(name: str, pair: KeyPair) -> dict[str, bytes]:
     """Return the file names and contents for `pair`, in the order in which to write them."""
     chain = {f"{name}.chain": pair.chain} if pair.chain else {}
-    return {f"{name}.key": pair.key, **chain, f"{name}.crt": pair.certificate}  # last: it is useless without its key
+    return {f"{name}.key": pair.key, **chain, f"{name}.crt": pair.certificate}  # .crt last: it needs its key
 
 
 def read_pair(directory: Path, name: str) -> KeyPair | None:

@@ -108,7 +108,7 @@ def _digest(target: TargetPython) -> str:
     digest = hashlib.sha256(f"{target.python} {target.machine} {target.program}".encode())
     for path in _own_files():
         digest.update(f"{path.name}\0".encode() + path.read_bytes())
-    if target.is_like_here:  # else LOCK names the versions, and is one of the files above
+    if target.is_like_here:  # otherwise the library versions come from LOCK, which the loop above has hashed
         for name, distribution in sorted(_libraries().items()):
             digest.update(f"{name}=={distribution.version}\n".encode())
     return digest.hexdigest()[:12]

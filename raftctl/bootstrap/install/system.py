@@ -56,10 +56,10 @@ class Platform(msgspec.Struct, frozen=True, kw_only=True):
     python: tuple[int, int]
     program: str = PYTHON
     machine: str
-    release: str  # of raftctl; "" if it is not installed
+    release: str  # the installed raftctl release; "" if there is none
     mysqld_unit: str  # systemd's LoadState
     option_directory: str  # for mysqld's option files; "" if there is none
-    enabled: tuple[str, ...] = ()  # those of raftctl's units that start at boot
+    enabled: tuple[str, ...] = ()  # raftctl's units that start at boot
     outdated: tuple[str, ...] = ()  # units whose changed files systemd has not read yet
 
     @property

@@ -14,7 +14,7 @@ from raftctl.bootstrap.install.layout import HostLayout
 UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
 DROP_IN_DIRECTORY: Final = "/etc/systemd/system"
 STOP_SECONDS: Final = 60
-NICE: Final = -10  # of controller and watchdog
+NICE: Final = -10  # CPU priority of the controller and the watchdog
 
 _HARDENING: Final = """\
 # CAP_KILL and CAP_DAC_OVERRIDE: mysqld and its files belong to the user mysql

@@ -19,7 +19,7 @@ from raftctl.listener import Listener
 logger = logging.getLogger(STRANGERS)
 
 REQUEST_SECONDS: Final = 5.0  # from the handshake or the last answer to the end of a request's headers
-REST_SECONDS: Final = 1.0  # for the rest of an unread body, and for open requests at shutdown
+REST_SECONDS: Final = 1.0  # how long to wait for an unread request body, and for open requests at shutdown
 RECEIVE_BYTES: Final = 8192
 
 
@@ -71,8 +71,8 @@ def bind(address: str) -> socket.socket:
             f"cannot listen on {address}: {error.strerror or error}",
             hint="see with `ss -ltnp` whether another process uses the port",
         ) from None
-    # aiohttp parses all that it gets at once, also from strangers. Without this limit, many small chunks on many
-    # connections would keep the controller busy for seconds. Accepted sockets inherit the limit.
+    # aiohttp parses all received data at once, even from clients without a certificate. Without this limit, many small
+    # chunks on many connections would keep the controller busy for seconds. Accepted sockets inherit the limit.
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BYTES)
     return listening
 
@@ -83,7 +83,7 @@ async def _one_answer_for_strangers(request: web.Request, answer: web.StreamResp
     Each request then needs a new connection, so `Listener`'s limit on new connections also limits requests.
     This is not a middleware, because a middleware does not see the answers that aiohttp creates itself."""
     if not request.get_extra_info("peercert"):
-        answer.headers["Connection"] = "close"  # aiohttp has prepared the headers already
+        answer.headers["Connection"] = "close"  # force_close() alone is too late: aiohttp has prepared the headers
         answer.force_close()
 
 

@@ -19,7 +19,7 @@ class Calls(Generic[Result]):
 
     def __init__(self, send: Callable[[str, bytes], bool]) -> None:
         self._send = send
-        self._ids = itertools.count(random.getrandbits(48))  # so that no answer to an earlier process matches
+        self._ids = itertools.count(random.getrandbits(48))  # random, so answers to an earlier process do not match
         self._waiting: dict[int, tuple[str, asyncio.Future[Result | None]]] = {}
 
     async def ask(self, peer: str, message: Callable[[int], MemberMessage]) -> Result | None:

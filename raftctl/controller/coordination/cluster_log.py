@@ -25,7 +25,7 @@ class ClusterLog:
     A restart resets both times, which only makes waits longer."""
 
     def __init__(self, engine: Engine = Engine.SEMI_SYNC, *, clock: Callable[[], float] = time.monotonic) -> None:
-        # Until the log is read, `engine` keeps a Group Replication primary from being fenced: it never has a lease.
+        # Start with the configured engine. Otherwise a Group Replication primary, which has no lease, would be fenced.
         self.state = ClusterState(engine=engine)
         self.applied_index = 0
         self._clock = clock

@@ -76,8 +76,8 @@ class KnownMembers:
         self._log = log
         saved = self._file.load() or MemberList(0, peers, incarnation)
         if saved.incarnation != incarnation:
-            # The old list only helps to find a member that knows the current one. Any other list replaces it, even one
-            # with a lower number: the survivors of a forced membership may lack the last changes.
+            # The saved list is from another incarnation. It only helps to find a member that has the current list. Any
+            # list replaces it, even one with a lower number: the survivors of `force-members` may lack recent changes.
             saved = msgspec.structs.replace(saved, number=OLDEST)
         self._saved = self.newest = saved
         self._confirmed = False
@@ -111,7 +111,7 @@ class KnownMembers:
 
     def _state_changed(self, _: ClusterState, after: ClusterState) -> None:
         if after.member_changes > self._saved.number:
-            # Later, because connections must not close while entries are being applied.
+            # Defer this call: connections must not close while log entries are being applied.
             asyncio.get_running_loop().call_soon(self._follow_log)
 
     def _follow_log(self) -> None:

@@ -30,13 +30,13 @@ from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 
 logger = logging.getLogger(__name__)
 
-ROUND_SECONDS_MAX: Final = 0.1  # to notice silence and timeouts; news and log entries start a round at once
-CALM_SECONDS_MAX: Final = 0.5  # the same while nothing changes and the primary's reports arrive
+ROUND_SECONDS_MAX: Final = 0.1  # longest pause between decisions; news and log entries end the pause at once
+CALM_SECONDS_MAX: Final = 0.5  # the longest pause in a healthy cluster
 READ_SECONDS: Final = 2.0
 RESHAPE_SECONDS: Final = 5.0
 RECORD_BYTES_MAX: Final = 4000
 KIND_LENGTH_MAX: Final = 50
-WHY_LENGTH_MAX: Final = 900  # characters, of up to four bytes
+WHY_LENGTH_MAX: Final = 900  # in characters; at four bytes each, they still fit in RECORD_BYTES_MAX
 # Why a failover that is due does not begin. Each reason is written to the history once per epoch.
 _FOR_HISTORY: Final = frozenset(
     {
@@ -131,7 +131,7 @@ class Leader:
 
     def view(self) -> ClusterView:
         status = self._raft.status()
-        now = self.attend()  # after a pause of this process, this may run before anything else does
+        now = self.attend()  # if this process was paused, detect that before members are judged silent
         return self.book.view(
             now=now,
             version_since=self._log.version_since,

@@ -23,7 +23,7 @@ class OperationResult(msgspec.Struct, frozen=True):
     text: str = ""
     hint: str = ""
     plan: tuple[str, ...] = ()
-    index: int = 0  # of the log entry
+    index: int = 0  # the index of the Raft log entry
     target: str = ""
 
 

@@ -62,7 +62,7 @@ class OutsideFence:
         if not rules_for(after.engine).needs_lease:
             return  # MySQL's group itself stops a primary that lost the majority
         if after.previous_primary == self.me:
-            return  # this controller fences its mysqld itself, and the program would switch this host off
+            return  # this controller fences its own mysqld; the `fence` hook would switch this host off
         if after.failover_cause == Cause.HOST_SILENT or after.previous_primary not in self.connected():
             in_background(self._fence(after))
 
@@ -73,7 +73,7 @@ class OutsideFence:
         else:
             outcome, fenced = await self._through_others(state)
         detail: dict[str, str | int | float | bool] = {"mysql": outcome}
-        again = self.state().primary == member.name  # then the program must not switch it off
+        again = self.state().primary == member.name  # if it is the primary again, the hook must not switch it off
         if not fenced and not again and (program := self.hooks.programs.get("fence")):
             host = split_address(member.raft)[0]
             about = {"RAFTCTL_FENCE_MEMBER": member.name, "RAFTCTL_FENCE_ADDRESS": host}

@@ -42,7 +42,7 @@ class Reporter:
         self._due = asyncio.Event()
         self._seq = itertools.count(1)
         self._all_told_at = float("-inf")
-        self._told: tuple[int, MySQLFacts | None] | None = None  # by the last report, None: send the next one anyway
+        self._told: tuple[int, MySQLFacts | None] | None = None  # the last report's content; None: never skip the next
 
     def report_now(self) -> None:
         self._told = None
@@ -53,7 +53,7 @@ class Reporter:
             await wait_for(self._due, self.leader.settings.report_interval)
             self._due.clear()
             self._send(self.leader.attend())
-            self.raft.heartbeat()  # in the same packets, while the others are awake for their own reports
+            self.raft.heartbeat()  # send it together with the report, so that each peer wakes up only once
             if self.leader.misses_primary():
                 self.missed()
 

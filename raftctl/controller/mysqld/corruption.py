@@ -24,7 +24,7 @@ from raftctl.mysql.sessions import WATCHER
 logger = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 5.0
-FIRST_CHECK_SECONDS: Final = 0.5  # for a new mysqld, because a CLONE is only complete after this check
+FIRST_CHECK_SECONDS: Final = 0.5  # until a new mysqld passes the check, which a CLONE needs to count as complete
 _CALL_SECONDS: Final = 2.0
 
 

@@ -25,8 +25,8 @@ from typing import Final
 logger = logging.getLogger(__name__)
 
 PROBE_INTERVAL_SECONDS: Final = 1.0  # between two test writes
-GAP_SECONDS_MAX: Final = 1.0  # if more time passed between two checks, this process itself did not run
-FULL_BYTES: Final = 1 << 20  # with less, the next transactions do not fit
+GAP_SECONDS_MAX: Final = 1.0  # a longer gap between two checks means that this process was paused
+FULL_BYTES: Final = 1 << 20  # with less free space, the next transactions do not fit
 _WRITES_COMPLETED: Final = 4
 _FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 
@@ -74,7 +74,7 @@ class DiskWatch:
         self._writing: threading.Thread | None = None
         self._device: int | None = None
         self._count: int | None = None
-        self._completed_before: dict[int, int | None] = {}  # by device, at the last test write
+        self._completed_before: dict[int, int | None] = {}  # each device's write counter at the last test write
         self._checked = self._began = clock() - PROBE_INTERVAL_SECONDS
         self._waited = 0.0
         self.full: Path | None = None
@@ -88,7 +88,7 @@ class DiskWatch:
             self._waited = self._waited + min(now - since, GAP_SECONDS_MAX) if self.full else 0.0
             if now - self._began >= PROBE_INTERVAL_SECONDS:
                 self._began = now
-                # Use a new thread: one in a stalled write cannot be ended.
+                # Use a new thread for each test: a thread that hangs in a write cannot be stopped.
                 self._writing = threading.Thread(target=self._probe, args=(tuple(directories),), daemon=True)
                 self._writing.start()
             return self._waited
@@ -109,7 +109,7 @@ class DiskWatch:
                 if completed is not None and self._free(directory) < FULL_BYTES:
                     full = directory
                 self._write(directory, sync=before is None or completed == before)
-            except OSError as error:  # the disk answers; mysqld notices I/O errors itself
+            except OSError as error:  # an error is not a stall, and mysqld notices I/O errors itself
                 full = directory if error.errno in _FULL else full
                 logger.info("cannot write to %s: %s", directory, error)
         self.full = full

@@ -22,7 +22,7 @@ from raftctl.errors import MySQLError
 logger = logging.getLogger(__name__)
 
 FILE: Final = "errant.json"
-FIRST_SECONDS: Final = 2.0  # after the start, because nobody has compared them meanwhile
+FIRST_SECONDS: Final = 2.0  # compare soon after the start: nobody compared GTIDs while the controller was down
 COMPARE_SECONDS: Final = 30.0
 _FIX: Final = (
     "it cannot be promoted. Rebuild it. Or, if the transactions are harmless, commit empty ones with the same GTIDs on"
@@ -46,7 +46,7 @@ class ErrantWatch:
         self._file = self.context.directory / FILE
         try:
             self.known = GTIDSet.parse(msgspec.json.decode(self._file.read_bytes(), type=str))
-        except (OSError, ValueError, msgspec.DecodeError):  # also if it is damaged
+        except (OSError, ValueError, msgspec.DecodeError):  # the file is missing or damaged
             self.known = GTIDSet()
 
     async def run(self) -> None:
@@ -64,7 +64,7 @@ class ErrantWatch:
         if state.phase is not Phase.STEADY or mysql is None:
             return
         if state.primary == self.context.me and mysql.state is MySQLState.PRIMARY:  # after a start, `state` may be old
-            self._found(GTIDSet(), state.primary)  # a person has chosen its data, so the others get these transactions
+            self._found(GTIDSet(), state.primary)  # a person chose this member's data, so the replicas must copy them
             return
         if mysql.state is not MySQLState.REPLICA:
             return

@@ -34,13 +34,13 @@ from raftctl.secret import Secret
 CONNECT_SECONDS: Final = 1.0
 STATEMENT_SECONDS: Final = 5.0
 READ_ONLY_SECONDS: Final = 2.0
-APPLY_SLICE_SECONDS: Final = 0.5  # after this time mysqld is probed again
+APPLY_SLICE_SECONDS: Final = 0.5  # wait this long for the applier, then probe mysqld again
 FLUSH_SECONDS: Final = 1.0
 ACCOUNTS_SECONDS: Final = 1.0
 START_SECONDS: Final = 5.0
 KILL_SECONDS: Final = 5.0
 CLONE_SECONDS: Final = 24 * 3600.0
-_GROUP: Final = "group"  # instead of an authority: a setting of the group names those of all members
+_GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group, one file has the CAs of all members
 
 
 class ActionExecutor:
@@ -74,7 +74,7 @@ class ActionExecutor:
         if isinstance(action, do.FlushPendingAcks):
             self._flush_pending_acks()
             return None
-        if isinstance(action, do.LeaveGroup) and action.kill:  # it may not accept connections
+        if isinstance(action, do.LeaveGroup) and action.kill:  # before _open(): mysqld may not accept connections
             self._kill(epoch)
             return None
         conn, seconds = self._open(), STATEMENT_SECONDS
@@ -150,7 +150,7 @@ class ActionExecutor:
     def _kill(self, epoch: int) -> None:
         try:
             self._context.services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
-        finally:  # a large process takes its time to end
+        finally:  # record the kill even after a timeout: a large process needs time to exit
             self._killed.remember(self._context.log.state.branch, str(epoch))
 
     def was_killed(self, state: ClusterState) -> bool:
@@ -163,8 +163,8 @@ class ActionExecutor:
         try:
             semisync.flush_pending_acks(self._open(), timeout=FLUSH_SECONDS)
         except MySQLError:
-            # It waits like the other commits, or a server in offline mode refuses it. The remaining actions must still
-            # run, and the next attempt uses a new session.
+            # The empty transaction waits like the other commits, or a server in offline mode refuses it. The remaining
+            # actions must still run. The next attempt uses a new session.
             self._conn = None
 
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
@@ -178,7 +178,7 @@ class ActionExecutor:
             *accounts.GROUP_MEMBER_PRIVILEGES,
         )
         if self._accounts.is_known(*made) and accounts.are(conn, users, timeout=ACCOUNTS_SECONDS):
-            return  # setting a password again waits for backups, and during a rotation it deletes the second password
+            return  # setting a password again would wait for backups, and delete the second password during a rotation
         self._accounts.forget()
         in_group = rules_for(self._context.log.state.engine).is_mysql_group
         accounts.keep_accounts(conn, passwords, locked=action.locked, in_group=in_group, timeout=STATEMENT_SECONDS)
@@ -215,12 +215,12 @@ class ActionExecutor:
         new_uuid.touch()
         try:
             after = clone.clone_from(conn, donor, timeout=CLONE_SECONDS)
-        except StatementTimeout:  # MySQL goes on with it
+        except StatementTimeout:  # MySQL continues the CLONE, so do not clean up
             raise
         except MySQLError as error:
             new_uuid.unlink(missing_ok=True)
-            # After NotVerified mysqld is killed, and the mark keeps its applier off. In a MySQL group the mark stays:
-            # after an outage, the others must not wait for data that are to be replaced.
+            # Keep the rebuild mark after NotVerified: mysqld is killed, and the mark keeps its applier off. Also keep
+            # it in a MySQL group: after an outage, the other members must not wait for data that will be replaced.
             in_group = rules_for(self._context.log.state.engine).is_mysql_group
             if was_complete and not in_group and not isinstance(error, NotVerified):
                 with contextlib.suppress(MySQLError):  # if in doubt, the data count as incomplete
@@ -275,7 +275,7 @@ class Remembered:
     def remember(self, *values: str) -> None:
         if not self.is_known(*values):
             self._digest = _digest(values)
-            with contextlib.suppress(OSError):  # a full disk: after the next restart they are unknown
+            with contextlib.suppress(OSError):  # if the disk is full, the values are unknown after the next restart
                 self._path.write_text(self._digest)
 
     def forget(self) -> None:

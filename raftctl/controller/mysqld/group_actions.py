@@ -15,13 +15,13 @@ from raftctl.mysql.client import Connection
 from raftctl.planner import actions as do
 from raftctl.planner.group.settings import AUTHORITIES, group_addresses, online_settings, single_primary_mode
 
-START_SECONDS: Final = 70.0  # MySQL gives up after 60 if nobody lets the member in
+START_SECONDS: Final = 70.0  # MySQL gives up after 60 s if no member accepts the join
 LEAVE_SECONDS: Final = 20.0
 CERTIFICATE_SECONDS: Final = 2.0
 MODE_SECONDS: Final = 20.0
-FORCE_SECONDS: Final = 90.0  # measured: up to 69
+FORCE_SECONDS: Final = 90.0  # measured: up to 69 s
 RUNNING_TRANSACTIONS_S: Final = 3  # a switchover ends transactions that take longer
-# Then MySQL goes on alone. If a client of this member holds it up, the next action ends that client.
+# MySQL continues the switchover after this timeout. The next action ends any client of this member that blocks it.
 PRIMARY_SECONDS: Final = RUNNING_TRANSACTIONS_S + 2.0
 
 
@@ -63,7 +63,7 @@ class GroupActions:
         state, me = self._context.log.state, self._context.me
         known = state.certificates.get(me)
         if read_certificate(self._context.endpoint, known, timeout=CERTIFICATE_SECONDS) != known:
-            # MySQL tries to join for a minute with the present settings, and these depend on the certificate.
+            # Fail early: the settings depend on the certificate, and MySQL would try to join with them for a minute.
             raise MySQLError("the other members do not know the new certificate of this mysqld yet")
         addresses = group_addresses(state)
         own = addresses.pop(me)

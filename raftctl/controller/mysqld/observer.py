@@ -26,10 +26,10 @@ from raftctl.mysql.unacknowledged import ServerFiles, server_files
 from raftctl.planner.memory import ProbeResult
 
 PROBE_SECONDS: Final = 1.0
-# In a MySQL group. A statement like CREATE USER may wait for a lost majority: then a second session would be refused.
+# Longer in a MySQL group: a timeout forces a new login, which fails while a CREATE USER waits for a lost majority.
 GROUP_PROBE_SECONDS: Final = 3.0
 PATIENCE_SECONDS_MIN: Final = 2.0  # a single slow answer does not mean that mysqld is dead
-GAP_SECONDS_MAX: Final = 5.0  # if more time passed between two probes, nobody asked: the host may have been suspended
+GAP_SECONDS_MAX: Final = 5.0  # a longer gap between probes is not counted as silence: the host may have been paused
 
 
 class Observer:
@@ -53,10 +53,10 @@ class Observer:
         self._clock = clock
         self._conn: Connection | None = None
         self._session = 0
-        self.files: ServerFiles | None = None  # of the server that this observer connected to last
-        self.clone: CloneProgress | None = None  # of the server's last CLONE, if the last probe asked for it
+        self.files: ServerFiles | None = None  # the files of the mysqld that this observer last connected to
+        self.clone: CloneProgress | None = None  # the progress of the last CLONE, if the last probe asked for it
         self._silent_since: float | None = None
-        self._asked_at: float | None = None  # while a probe runs
+        self._asked_at: float | None = None  # when the running probe began; None between probes
         self._ended_at = clock()
 
     @property
@@ -91,7 +91,7 @@ class Observer:
             self._silent_since = None
             return ProbeResult(self._session, state=MySQLState.DOWN, error=str(error))
         except MySQLError as error:
-            # mysqld runs but refused. A person must repair that.
+            # mysqld runs, but it refused the login or a query. A person must repair that.
             self._silent_since = None
             fix = "; `raftctl bootstrap` repairs raftctl's account" if isinstance(error, AccessDenied) else ""
             return ProbeResult(self._session, state=MySQLState.UNKNOWN, error=f"{error}{fix}")
@@ -111,7 +111,7 @@ class Observer:
             return self._look(self._conn)
 
     def _look(self, conn: Connection) -> MySQLObservation:
-        # The view first: a server that leaves its group becomes read-only after that.
+        # Read the group's view before read_only: a server first leaves its group, and then becomes read-only.
         group = read_view(conn) if self._with_group() else None
         return msgspec.structs.replace(observe(conn), group=group)
 
@@ -119,8 +119,8 @@ class Observer:
         timeout = GROUP_PROBE_SECONDS if self._with_group() else PROBE_SECONDS
         conn = connect(self._endpoint, connect_timeout=PROBE_SECONDS, timeout=timeout)
         if self._with_group():
-            # A statement like CREATE USER locks MySQL's privileges until it commits: without a majority, for ever.
-            # But a session has its own copy of its privileges for the default database.
+            # A statement like CREATE USER locks MySQL's privileges until it commits, which never happens without a
+            # majority. Probes avoid that lock: a session has its own copy of its privileges for the default database.
             conn.execute("USE performance_schema")
         self._session += 1
         self.files = server_files(conn, timeout=PROBE_SECONDS) or self.files

@@ -57,7 +57,7 @@ class Rebuilder:
     def begin(self, action: do.Rebuild) -> bool:
         """Start a CLONE. Return False if a retry is not due yet, or the start cannot be recorded on disk."""
         now = self.context.clock()
-        is_new = (action.donor, action.why) != (self.rebuilding.donor, self.rebuilding.why)  # a person may have asked
+        is_new = (action.donor, action.why) != (self.rebuilding.donor, self.rebuilding.why)  # new requests do not wait
         if now < self.rebuilding.not_before and not is_new:
             return False
         try:
@@ -80,7 +80,7 @@ class Rebuilder:
             self.rebuilding.failed(self.context.clock())
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, NotVerified):
-                # The applier cannot be stopped. After a restart of mysqld, it stays off until the rebuild.
+                # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
                 await self.end_mysqld()
         finally:
             self.rebuilding.running = False

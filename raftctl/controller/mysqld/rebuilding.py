@@ -19,8 +19,8 @@ from raftctl.controller.shared import rebuild_mark
 from raftctl.controller.shared.rebuild_mark import Mark
 from raftctl.mysql.clone import CloneProgress
 
-STALL_SECONDS: Final = 60.0  # without progress while copying: the donor's host may be down
-STALL_SECONDS_LOCAL: Final = 3600.0  # in the other stages: deleting the old data and syncing the new data can take long
+STALL_SECONDS: Final = 60.0  # limit for no progress in a copying stage: the donor's host may be down
+STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data and syncing new data can take long
 RETRY_SECONDS: Final = 5.0  # doubles after each failed attempt
 RETRY_SECONDS_MAX: Final = 300.0
 _COPYING: Final = frozenset({"FILE COPY", "PAGE COPY", "REDO COPY"})  # the stages that need the donor

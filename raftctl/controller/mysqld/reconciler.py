@@ -74,8 +74,8 @@ class MysqldReconciler:
         self._on_change = on_change
         self.confirmed = False  # a majority confirmed that the applied state is current
         self.returns = returns
-        self.pre_start_note = ""  # what mysqld's start waits for
-        self.started_read_only = False  # the pre-start check said so, and no probe has succeeded since
+        self.pre_start_note = ""  # why the pre-start check makes mysqld wait
+        self.started_read_only = False  # the pre-start check reported a read-only start; no probe has succeeded since
         self._wake = log.watch()
 
         self._probing = ThreadPoolExecutor(1, thread_name_prefix="observer")
@@ -172,7 +172,7 @@ class MysqldReconciler:
         """Return this mysqld's GTID set, which `member` compares with its own. Raises MySQLError.
 
         If `for_clone` is set, refuse until mysqld has applied all received transactions."""
-        async with self._holdings_lock:  # so the reconciler's own probe waits for one of these at most
+        async with self._holdings_lock:  # one request at a time, so that requests cannot delay the reconciler's probe
             probe, _ = await self._probe()
         if (seen := probe.observation) is None:
             raise MySQLError(probe.error)
@@ -220,7 +220,7 @@ class MysqldReconciler:
 
     def mysqld_starts(self, read_only: bool) -> None:
         """Record that mysqld is about to start, so that probes become frequent again."""
-        if read_only != self.started_read_only:  # a check that must wait asks many times a second
+        if read_only != self.started_read_only:  # a waiting pre-start check calls this many times a second
             self.started_read_only = read_only
             self.poke()
 
@@ -296,7 +296,7 @@ class MysqldReconciler:
                 return done or self._rebuilder.begin(action)
             if not await self._do(action, state):
                 return done
-            done = done or not isinstance(action, do.FreeWriters | do.FreeApplier)  # repeated for as long as it matters
+            done = done or not isinstance(action, do.FreeWriters | do.FreeApplier)  # these two repeat: pause first
         return done
 
     def _still_justified(self, action: do.Action, state: ClusterState) -> bool:
@@ -317,7 +317,7 @@ class MysqldReconciler:
         except (MySQLError, HostError, OSError) as error:
             before = memory.failure
             memory.failed(action, str(error), lock_wait=isinstance(error, LockWaitTimeout))
-            if memory.failure != before:  # the action is repeated five times a second
+            if memory.failure != before:  # log a failure only once: the action is retried five times a second
                 logger.warning("action failed: %s", memory.failure)
             return False
         finally:
@@ -329,7 +329,7 @@ class MysqldReconciler:
         takes_over = isinstance(action, do.EnableWrites) and state.phase is Phase.PROMOTING and state.previous_primary
         if takes_over and self._last.observation:
             in_background(record_first_write(self._context, self._last.observation, state.epoch))
-        return not (isinstance(action, do.WaitApplied) and answer)  # what follows needs everything applied
+        return not (isinstance(action, do.WaitApplied) and answer)  # later actions need all transactions applied
 
     def _rebuild_ended(self, failure: str) -> None:
         self._memory.rebuilt(failure)
@@ -366,9 +366,9 @@ class MysqldReconciler:
         while True:
             state, now = self._log.state, self._context.clock()
             needs_no_lease = not self._rules.needs_lease or (state.phase is Phase.UNINITIALIZED and not self.returns)
-            # A mysqld that does not answer this controller may still serve clients.
+            # An unresponsive mysqld is not exempt: it may still serve clients.
             if self._last.state is MySQLState.DOWN or not self.may_be_writable or needs_no_lease:
-                await rest(STEADY_SECONDS)  # only a probe can find it writable
+                await rest(STEADY_SECONDS)  # nothing to fence until a probe finds mysqld writable
                 continue
             if self._lease.is_over(now, ttl=state.settings.lease_ttl):
                 self._fencer.fence("the permission to accept writes (lease) has expired")
@@ -384,7 +384,7 @@ class MysqldReconciler:
         if after.phase is not Phase.FAILOVER or after.epoch == before.epoch:
             return
         seen = self._last.observation
-        if not self._rules.needs_lease:  # its group decides who is the primary
+        if not self._rules.needs_lease:  # Group Replication: the MySQL group decides who is the primary
             if isinstance(self._running, (do.FoundGroup, do.JoinGroup)):
                 logger.warning(
                     "killing mysqld: its group is lost, and START GROUP_REPLICATION would block for a minute"

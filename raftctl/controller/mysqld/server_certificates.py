@@ -137,7 +137,7 @@ class CertificateWatch:
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         if after.primary == self._context.me != before.primary:
-            # The replicas are about to verify this mysqld. But its first write must not wait for this check.
+            # Check the certificate soon, as the replicas will verify it. But do not delay the first write.
             asyncio.get_running_loop().call_later(PROMOTED_SECONDS, self._wake.set)
         if (before.certificates, before.members.keys()) != (after.certificates, after.members.keys()):
             self._wake.set()
@@ -159,7 +159,7 @@ class CertificateWatch:
             shown = await loop.run_in_executor(self._thread, self._read, known)
             if shown != known:
                 await self._show(shown)
-        except MySQLError as error:  # the others' files are needed even if this mysqld does not answer
+        except MySQLError as error:  # continue: the other members' CA files are needed even if mysqld does not answer
             logger.info("cannot read mysqld's certificate: %s", error)
         await loop.run_in_executor(self._thread, self._files.keep_all)
 

@@ -80,7 +80,7 @@ class PreStartServer:
         except (OSError, ValueError, msgspec.DecodeError) as error:
             logger.warning("the connection to mysqld's pre-start check failed: %s", error)
         except asyncio.CancelledError:
-            pass  # the controller stops; asyncio of Python 3.11 would log a traceback
+            pass  # the controller is stopping; if we re-raise, Python 3.11's asyncio logs a traceback
         finally:
             self.note("")
             writer.close()

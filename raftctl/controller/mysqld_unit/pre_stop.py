@@ -36,10 +36,10 @@ from raftctl.planner.engines import rules_for
 
 CALL_SECONDS: Final = 2.0
 POLL_SECONDS: Final = 0.1
-CLEAN_STOP_SECONDS: Final = 60.0  # a large buffer pool may need longer; then SIGKILL is safe too
+CLEAN_STOP_SECONDS: Final = 60.0  # then mysqld is killed, which is safe; a large buffer pool may need longer
 KILL_SECONDS: Final = 10.0
-LEAVE_SECONDS: Final = 15.0  # measured: 3
-REPLICATE_SECONDS: Final = 5.0  # measured: 0.5
+LEAVE_SECONDS: Final = 15.0  # measured: 3 s
+REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
 
 
 def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:

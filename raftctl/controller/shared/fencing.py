@@ -158,7 +158,7 @@ class FencingEscalation:
         if process is not None:
             try:
                 process.kill(timeout=KILL_SECONDS)
-            except HostError:  # the service manager may have the permission
+            except HostError:  # this process may lack the permission, so ask the service manager
                 self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
         elif pid is None or self._pid() in (pid, None):
             self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)

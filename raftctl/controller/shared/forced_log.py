@@ -95,7 +95,7 @@ def _branch(directory: Path, settings: config.ControllerConfig, before: int, com
     identity = {"cluster_id": settings.cluster_id, "node_id": settings.node}
     old, new = (incarnation.log_directory(directory, number) for number in (before, command.incarnation))
     draft = new.with_name(f".{new.name}.draft")
-    wal, recovered = Wal.open(old, **identity)  # also locks the log: no controller can run before the last step
+    wal, recovered = Wal.open(old, **identity)  # also locks the log, so no controller starts until we are done
     try:
         for leftover in (draft, new):  # an interrupted attempt left them
             shutil.rmtree(leftover, ignore_errors=True)
@@ -132,5 +132,5 @@ def join_with_empty_log(config_path: Path, number: int, branch: str) -> None:
         now = incarnation.read(directory)
     except OSError as error:
         raise HostError(f"cannot write in {directory}: {error.strerror or error}") from None
-    if now != incarnation.CurrentIncarnation(number, branch):  # it could continue as a second cluster
+    if now != incarnation.CurrentIncarnation(number, branch):  # this host could become a second cluster
         raise HostError(f"another run of `force-members` (run {now.incarnation}) has already changed this host")

@@ -70,7 +70,7 @@ def adopt(directory: Path, incarnation: int, branch: str) -> None:
 def join_with_empty_log(directory: Path, incarnation: int, branch: str) -> None:
     """Make the controller use a new, empty Raft log with the number `incarnation`. Raises OSError."""
     assert incarnation > current(directory), "never delete the current log"
-    # An unfinished forced membership may have left another branch's log there.
+    # An unfinished run of `force-members` may have left another branch's log in this directory.
     shutil.rmtree(log_directory(directory, incarnation), ignore_errors=True)
     adopt(directory, incarnation, branch)
 
@@ -78,7 +78,7 @@ def join_with_empty_log(directory: Path, incarnation: int, branch: str) -> None:
 def remember_log(directory: Path, owner: LogOwner) -> None:
     """Record that this host has a log, so that `require_log` notices if it is gone."""
     if _owner(directory) != owner:
-        with contextlib.suppress(OSError):  # see _owner
+        with contextlib.suppress(OSError):  # the file is optional: it only protects against a person's mistake
             write_durably(directory / OWNER_FILE, msgspec.json.encode(owner))
 
 

@@ -16,10 +16,10 @@ RETRY_SECONDS: Final = 0.5
 WORKS_SECONDS: Final = 5.0  # a task that has run this long counts as working again
 GIVE_UP_SECONDS: Final = 30.0
 ROUND_SECONDS: Final = 0.25
-_TOLERANCE: Final = 0.05  # of a round: a timer may fire a little early
+_TOLERANCE: Final = 0.05  # a fraction of ROUND_SECONDS: a timer may fire a little early
 
 _first_round = 0.0
-_background: set[asyncio.Task[None]] = set()  # the event loop holds only weak references
+_background: set[asyncio.Task[None]] = set()  # keeps tasks alive: the event loop holds only weak references
 
 
 def in_background(coroutine: Coroutine[Any, Any, None]) -> None:

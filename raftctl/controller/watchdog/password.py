@@ -60,7 +60,7 @@ class WatchdogPassword:
         return ""
 
     def _read(self) -> tuple[tuple[int, int], tuple[Secret, str]]:
-        stamp = _stamp_of(self._path)  # before the content, so a later change is noticed
+        stamp = _stamp_of(self._path)  # stat before reading, so that a change in between is noticed next time
         data = self._path.read_bytes()
         document = json.loads(data)
         key = document.get("mysql_key") if isinstance(document, dict) else None

@@ -55,7 +55,7 @@ class WatchdogFiles:
         self.watchdog_socket = directory / "watchdog.sock"
         self.controller_socket = directory / "watchdog-acks.sock"  # for the watchdog's answers
         self.memory = directory / "watchdog.json"  # the length of a lease, for the next watchdog process
-        self.fencings = directory / "fencings.jsonl"  # not in the history yet; one JSON object per line
+        self.fencings = directory / "fencings.jsonl"  # fencings not yet in the history; one JSON object per line
 
 
 def encode(message: Renewal | WatchdogAnswer) -> bytes:

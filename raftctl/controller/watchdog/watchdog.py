@@ -53,7 +53,7 @@ OWN_ESCALATION_SECONDS: Final = 3.0  # extra time for a working controller to fe
 AWAY_SECONDS: Final = 1.0  # a longer gap between two ticks means that this process was paused
 RETRY_SECONDS: Final = 0.5
 FILE_RETRY_SECONDS: Final = 5.0
-ANSWER_SECONDS: Final = 0.9  # the controller needs no answer to every renewal
+ANSWER_SECONDS: Final = 0.9  # minimum time between two answers: not every renewal needs one
 PREPARE_SECONDS: Final = 1.0  # between two checks of the escalation's connection
 CALL_SECONDS: Final = 2.0
 USUAL_LEASE_SECONDS: Final = 4.0
@@ -145,7 +145,7 @@ class Watchdog:
         self._watch = Watch(remembered_ttl=recall(files), now=clock.now())
         self._remembered = self._watch.ttl
         self._busy: dict[str, Future[None]] = {}
-        self._failures = 0  # of the escalation, since mysqld was last fenced
+        self._failures = 0  # failed fencing attempts in a row
         self._next_preparation = 0.0
         self._next_answer = 0.0
         self._socket = _bind(files.watchdog_socket)

@@ -17,7 +17,7 @@ from raftctl.planner.forced import choose_data, continue_without
 from raftctl.planner.semi_sync import forced as semi_sync
 from raftctl.planner.view import ClusterView
 
-_SHOWN = 200  # characters of a GTID set
+_SHOWN = 200  # a message shows at most this many characters of a GTID set
 
 
 def hears_mysqld(seen: MySQLObservation, address: str) -> str:

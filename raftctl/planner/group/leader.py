@@ -32,9 +32,9 @@ from raftctl.planner.stalls import HANGING_SECONDS
 from raftctl.planner.upkeep import keep_members, replace_primary
 from raftctl.planner.view import ClusterView, disk_stall
 
-# A group without a majority may get it back by itself. After 30 s without a network, that took 25 s, and a founding 5.
+# The time that a group gets to regain its majority. After a 30 s network outage, MySQL needed 25 s; founding took 5 s.
 BLOCKED_SECONDS = 10.0
-FOUNDING_SECONDS = 30.0  # measured: 3; it applies first what it has received
+FOUNDING_SECONDS = 30.0  # the time limit to found a group: usually 3 s, plus the time to apply received transactions
 SWITCHOVER_SECONDS = 30.0
 
 
@@ -72,7 +72,7 @@ def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
 
     In multi-primary mode, prefer the switchover's target, or else the primary in the cluster state."""
     names = [name_of(state, view, member) for member in group.members if member.is_primary]
-    # A locked-out primary has just returned and will leave again.
+    # Ignore a primary that is locked out: it has just returned and will leave the group again.
     primaries = [name for name in names if name not in state.locked]
     wanted = state.target or state.primary
     name = wanted if wanted in primaries else next(iter(primaries), "")
@@ -94,7 +94,7 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
     report = view.report(state, primary)
     hangs = report is not None and report.mysql is not None and report.mysql.state is MySQLState.UNRESPONSIVE
     if hangs and primary in state.sync_set and primary != state.primary:
-        return _follow(state, primary)  # its controller kills only the log's primary
+        return _follow(state, primary)  # a controller kills a hanging primary only if it is `state.primary`
     why = disk_stall(view.report(state, state.primary))
     if not why:
         return Verdict()  # the group elects another primary
@@ -127,7 +127,7 @@ def _lock_out_lost(state: ClusterState, view: ClusterView, group: GroupView) -> 
     MySQL must already have removed the member from the group. The lock helps if the whole group fails
     later: the failover then does not have to wait for this member."""
     inside = {name_of(state, view, member) for member in group.members}
-    if "" in inside:  # an adopted group may show another address of a member that did not report yet
+    if "" in inside:  # an adopted group may list a member under another address: wait for that member's report
         return None
     for name in state.sync_set:
         if name not in inside and _is_lost(state, view, name):
@@ -171,7 +171,7 @@ def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView
     why, patience = "all members have left the group", 0.0
     if blocked:
         why, patience = "the group has lost its majority", BLOCKED_SECONDS
-    elif away:  # nobody else is in the group, so it may work
+    elif away:  # these members may still form a working group without the others
         why, patience = f"mysqld of {', '.join(away)} is not available", HANGING_SECONDS
     if min([view.listening_seconds, *(view.members[m].receiving_age for m in (*blocked, *away))]) < patience:
         return _wait(Reason.CHANGE_UNDER_WAY, f"{why}, and may recover by itself")
@@ -244,7 +244,7 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     if not able:
         return _wait(Reason.DAMAGED_DATA, explain_damaged(state, up))
     failed = state.previous_primary if state.failover_cause == Cause.PROMOTION_STUCK else ""
-    # A founder that still has to apply transactions accepts no writes before that.
+    # A founder accepts writes only after it has applied everything, so prefer one that is not behind.
     behind = [m for m in able if (seen := left[m].observation) and not seen.holds <= seen.gtid_executed]
     founder = min(able, key=lambda m: (m != state.target, m == failed, m in behind, -state.members[m].priority, m))
     return Verdict(

@@ -54,7 +54,7 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if not _is_in_group_by_role(state, me) and group.state is GroupState.OFFLINE:
         return semi_sync.decide_local(state, me, seen, context)  # an async member replicates from the primary
     if group.state is GroupState.ERROR:
-        # MySQL waits for clients that lock tables, and becomes read-only only then.
+        # MySQL becomes read-only only after clients release their table locks, so end these sessions.
         free = () if seen.is_read_only else (FreeWriters(),)
         return LocalPlan((*free, LeaveGroup()), note="leaves the group after an error")
     if group.state in (GroupState.ONLINE, GroupState.RECOVERING):
@@ -78,37 +78,37 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     if me in state.locked or not _is_in_group_by_role(state, me):
-        # In a busy group of two, the other member may lose its majority by this. Then it founds the group again.
+        # In a busy group of two, leaving may cost the other member its majority. That member founds the group again.
         return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
     if context.group_stalled and not seen.read_only and state.is_failover_automatic:
-        # The others elect another primary, or this one founds the group again: all acknowledged writes are on its disk.
+        # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
         return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
     # Leaving while another member is unreachable might cost the group its majority.
     if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
         return LocalPlan((LeaveGroup(),), note="leaves the group")
     if state.phase is Phase.SWITCHOVER and state.previous_primary == me and context.disk_stalled:
-        # It can neither commit nor become read-only.
+        # With a stalled disk, mysqld can neither commit nor become read-only.
         return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
     hands_over = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
     is_closing = seen.super_read_only and not seen.read_only and not group.is_primary
     if hands_over or is_closing:
-        # MySQL waits for clients that lock tables, and all writes of the group wait with it. Meanwhile, it refuses
-        # nearly everything else.
+        # To become read-only, MySQL waits for clients that lock tables. Meanwhile, all writes of the group wait, and
+        # MySQL refuses nearly all other statements.
         return LocalPlan((FreeWriters(),), note="hands over")
     actions = _keep_locks(state, me, context)
     if state.phase is Phase.SWITCHOVER and state.target == me and not group.is_primary:
         actions += (BecomePrimary(),)
     if (group.is_primary or state.phase is Phase.PROMOTING) and seen.read_only and context.held_up:
-        actions = (FreeApplier(), *actions)  # writes wait until it has applied what it received
+        actions = (FreeApplier(), *actions)  # writes wait until this member has applied what it received
     if group.state is GroupState.RECOVERING:
         if _lasting_errors(seen):
             return LocalPlan((LeaveGroup(),), note="leaves the group: its data differ from the group's data")
         return LocalPlan(actions, note="catches up with the group")
     actions += semi_sync.keep_settings(seen) + semi_sync.check_accounts(state, context)
     if context.commits_stalled and not group.waiting_probes:
-        actions += (FlushPendingAcks(),)  # does the group work?
+        actions += (FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
     if not context.password_in_use:
         actions += (UseGroupAccount(),)
     if wrong := wrong_settings(state, me, group, disk_stalled=context.disk_stalled and not group.is_primary):
@@ -118,8 +118,8 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         actions += (DisableOfflineMode(),)
     is_secondary = state.phase is Phase.STEADY and state.primary != me and not group.is_primary
     if is_secondary and not (seen.super_read_only or context.was_super_read_only):
-        # Somebody has turned it off, or a change of accounts was interrupted. In an election, MySQL closes the old
-        # primary. The log names that one until the new one is writable: a SET that times out would leave both open.
+        # Somebody turned super_read_only off, or an account change was interrupted. Skip `state.primary`: in an
+        # election, MySQL makes it read-only, and a SET of ours that times out would leave two writable primaries.
         actions += (KeepSettings(("super_read_only = 0",), changed=("super_read_only",)),)
     if context.stays_closed and state.phase is Phase.STEADY and state.is_failover_automatic:
         return LocalPlan((EnableWrites(0),), note="accepts writes again")
@@ -180,7 +180,7 @@ def _keep_locks(state: ClusterState, me: str, context: LocalContext) -> tuple[Ac
         actions += (KeepAccounts(state.accounts, names, others),)
     if context.proofs.locked != others:
         actions += (LockAccounts(others),)
-    # Writes wait for this member, and account statements wait for backups. ForceGroup takes a minute if it comes late.
+    # Writes wait for this member, so end backups that block account statements. A late ForceGroup takes a minute.
     is_awaited = state.phase is not Phase.STEADY and me in (state.target, state.primary)
     if actions and is_awaited and (context.held_up or state.phase is Phase.FAILOVER):
         return (FreeAccounts(), *actions)
@@ -249,7 +249,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     if codes := _lasting_errors(seen):
         why = f"its data differ from the group's data: the applier has stopped with error {codes}"
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}")
-    if seen.channel is not None:  # it was an async member
+    if seen.channel is not None:  # the channel is left from the time when this was an async member
         return LocalPlan((ForgetSource(),), note="applies what it has received, then joins the group")
     join = (JoinGroup(),) if context.may_join else ()
     return LocalPlan(_keep_locks(state, me, context) or join, note="joins the group")

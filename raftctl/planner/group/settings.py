@@ -9,7 +9,7 @@ from typing import Final
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import ClusterState, Member
 
-AUTHORITIES: Final = "raftctl-all-members.pem"  # with this file, a member verifies the others
+AUTHORITIES: Final = "raftctl-all-members.pem"  # the CA file with which a member verifies the other members
 WEIGHT: Final = 50  # MySQL's default
 WEIGHT_MAX: Final = 100
 
@@ -28,8 +28,8 @@ def online_settings(state: ClusterState, me: str) -> dict[str, str]:
         "unreachable_majority_timeout": str(settings.group_unreachable_majority_timeout),
         "exit_state_action": settings.group_exit_state_action,
         "consistency": settings.group_consistency,
-        "start_on_boot": "OFF",  # the controller knows whether this member may join
-        "autorejoin_tries": "0",  # likewise
+        "start_on_boot": "OFF",  # only the controller knows whether this member may join
+        "autorejoin_tries": "0",  # for the same reason
     }
 
 

@@ -11,7 +11,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.group.local import view_of
 from raftctl.planner.view import ClusterView
 
-_KILLED: Final = frozenset({MySQLState.UNRESPONSIVE, MySQLState.REBUILDING})  # if a failover waits for the member
+_KILLED: Final = frozenset({MySQLState.UNRESPONSIVE, MySQLState.REBUILDING})  # a failover kills such a mysqld
 
 
 def group_views(state: ClusterState, view: ClusterView) -> dict[str, GroupView]:

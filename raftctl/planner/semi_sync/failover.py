@@ -22,16 +22,16 @@ from raftctl.planner.semi_sync.lost_writes import lost_writes
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView, disk_stall
 
-MORE_REPORTERS_SECONDS = 1.0  # a promotion waits this long for more fenced members, if they could prevent a lower k
-LEASE_MARGIN = 1.25  # after this many lease times the watchdog has fenced mysqld, or the controller is back
+MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, to avoid lowering `required_acks`
+LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, the watchdog has fenced mysqld or the controller is back
 APPLY_SECONDS = 5.0  # a new primary that takes longer to apply what it received may be replaced
 RESTART_SECONDS = 30.0  # a mysqld that crashed or is restarted usually answers again within this time
-HUNG_UP_SECONDS = 0.3  # after a network error the controllers have connected again by then
+HUNG_UP_SECONDS = 0.3  # after a network error, controllers reconnect within this time
 TOGETHER_SECONDS = 2.5  # mysqld and its controller may end at slightly different times
-# A mysqld that neither answers nor sends heartbeats is frozen after this part of an election timeout: just before the
-# third report. With a short timeout it gets a little longer than a whole host, because it may only be busy.
+# A mysqld counts as frozen if it neither answers nor sends heartbeats for this fraction of the election timeout.
+# By default, a controller reports every quarter of that timeout, so the third report exceeds this limit.
 UNANSWERED_TIMEOUTS = 0.72
-UNANSWERED_SECONDS_MIN = 0.25
+UNANSWERED_SECONDS_MIN = 0.25  # the minimum with a short election timeout, because mysqld may only be busy
 
 
 class Diagnosis(msgspec.Struct, frozen=True):

@@ -38,7 +38,7 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
 def _choose(state: ClusterState, view: ClusterView) -> Verdict:
     chosen = choose(state, view)
     if isinstance(chosen, list) and Reason.APPLIER_STOPPED not in {refusal.reason for refusal in chosen}:
-        deadlock = explain_deadlock(state, view)  # not if a member has everything and only has to skip an error
+        deadlock = explain_deadlock(state, view)  # no deadlock if a member has everything and must only skip an error
         chosen += [deadlock] if deadlock else []
     return _verdict(chosen)
 
@@ -46,8 +46,8 @@ def _choose(state: ClusterState, view: ClusterView) -> Verdict:
 def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     failover = consider_failover(state, view)
     if isinstance(failover, Refusal):
-        # If the failover only waits, and too few replicas hear the primary, then a lease would not help: writes would
-        # wait, and the new leader would see no reason for a failover.
+        # Another leader could renew the primary's lease. That is useless if the failover is only delayed and too few
+        # replicas hear the primary: writes would still wait, and the new leader would see no reason for a failover.
         waits = failover.reason in (Reason.STILL_HEARD, Reason.COOLDOWN)
         useless = waits and len(hearing(state, view)) < state.source_acks
         return Verdict(refusals=(failover,), successors=() if useless else better_leaders(state, view))

@@ -298,13 +298,13 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if seen.writable or seen.semi_sync.wait_sessions:
         return LocalPlan((Fence(f"{state.primary} is the primary"),), note="is being fenced")
     if not seen.is_read_only:
-        # A long statement of the applier prevents super_read_only, too. A fence would kill mysqld, and the statement
-        # would begin again after the restart.
+        # A long statement of the applier also blocks SET super_read_only. Do not fence then: that would kill mysqld,
+        # and the statement would start again after the restart.
         is_applying = not (seen.gtid_received | seen.gtid_owned) <= seen.gtid_executed
         may_wait = context.was_super_read_only or not context.held_up or is_applying
         if seen.read_only and not seen.semi_sync.source_enabled and may_wait:
-            # Applications cannot write. Changes of accounts turn super_read_only off for a moment, and a fence would
-            # disconnect all clients.
+            # read_only still keeps applications from writing. Account changes turn super_read_only off for a moment,
+            # and a fence would disconnect all clients.
             on = KeepSettings(("super_read_only = 0",), changed=("super_read_only",))
             actions = () if context.was_super_read_only else (*_free_applier(context), on)
             return LocalPlan(actions, note="becomes read-only")
@@ -323,17 +323,17 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         earlier = state.required_gtids & seen.gtid_executed
         lost = "its data were reset to an older state" if earlier else "its data are gone"
         why = _INCOMPLETE if context.incomplete else lost
-        return _stop_and_rebuild(state, me, seen, why)  # the leader removes it from S when it no longer receives
+        return _stop_and_rebuild(state, me, seen, why)  # the leader drops it from the sync set once it stops receiving
     if context.unverified:
         return LocalPlan(note="checks the cloned data")
     if state.rebuilds.get(me) == seen.server_uuid and me not in state.sync_set:
         return _stop_and_rebuild(state, me, seen, "requested")
     lost_writes = state.failover_cause == Cause.WRITES_LOST and state.previous_primary == me
     if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
-        # It may have received these GTIDs before it was the primary. Then MySQL would not send them again.
+        # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
-    # A member outside S may have followed this primary in an earlier epoch, and have transactions that were removed
-    # from the primary later. So it compares itself first.
+    # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
+    # were later removed from the primary. So it first compares its GTIDs with the primary's.
     compared = me in state.sync_set or context.proofs.primary_executed is not None
     if not _points_to(state, me, seen.channel) or not compared or not context.password_in_use:
         return _repoint(state, me, seen, context)
@@ -410,7 +410,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         why = f"{only_here.count()} transactions that {primary} lacks: {only_here}"
         return _rebuild(state, me, why, errant=only_here)
     if lost := context.proofs.primary_executed.restrict(seen.server_uuid) - holdings(seen):
-        # MySQL ignores what comes back to the server that wrote it, so this member would never get them again.
+        # A replica ignores transactions that it wrote itself, so replication would never bring them back.
         return _rebuild(state, me, f"it has lost {lost.count()} transactions that it wrote as primary")
     if me in state.joining and _is_to_be_seeded(state, seen, context.proofs.primary_executed):
         return _rebuild(state, me, "it is new")
@@ -442,13 +442,13 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     assert channel is not None
     actions: list[Action] = []
     if channel.receiver is not ReceiverState.OFF and me in state.locked and me not in state.sync_set:
-        actions.append(StopReceiver())  # a locked member that tries to connect is not admitted
+        actions.append(StopReceiver())  # the leader admits a locked-out member only if its receiver is stopped
     if channel.receiver is ReceiverState.OFF:
         if why := _why_never_served(state, me, channel):
             if me not in state.sync_set:
                 return _rebuild(state, me, why)
-            # The error may be from an earlier epoch of that primary, so try once. After more tries, the leader would
-            # believe that this member receives again.
+            # The error may be from an earlier epoch of this primary, so retry once. Repeated tries would make the
+            # leader believe that this member receives again.
             tried = me in state.locked or context.proofs.receiver_epoch == state.epoch
             return msgspec.structs.replace(_must_leave(why), actions=() if tried else (StartReceiver(),))
         if me in state.locked:
@@ -458,7 +458,7 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         actions.append(StartApplier())
     if seen.offline_mode:
         actions.append(DisableOfflineMode())
-    if not context.held_up:  # super_read_only would stay off until the applier's statement ends
+    if not context.held_up:  # an account change would leave super_read_only off until the applier's statement ends
         actions += _keep_accounts(state, context)
     actions += check_accounts(state, context) + keep_next_start(seen)
     return LocalPlan(tuple(actions), note=channel.receiver_error or channel.applier_error)

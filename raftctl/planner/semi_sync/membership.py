@@ -28,7 +28,7 @@ def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) ->
         return None
     after = msgspec.structs.replace(state, leaving=name)
     needed = wanted_acks(after, ()) or min(state.required_acks, 1)  # for a single member, wanted_acks is 0
-    able = len(able_without(state, view, name)) - (name == state.primary)  # one of them becomes the primary
+    able = len(able_without(state, view, name)) - (name == state.primary)  # one replica must replace the primary
     if name in state.sync_set and able < needed:
         return _would_lose_durability(state, name, needed)
     return _would_lose_durability(state, name, needed) if len(after.lasting_data_members) - 1 < needed else None

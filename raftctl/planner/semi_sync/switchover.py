@@ -22,8 +22,8 @@ from raftctl.planner.semi_sync.failover import diagnose, infeasible
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 
-PREPARE_SECONDS = 2.0  # replicas that do not follow the target by then follow it after the switchover
-SWITCHOVER_SECONDS = 10.0  # after this time without writes the switchover is cancelled
+PREPARE_SECONDS = 2.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
+SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if writes have been stopped for this long
 
 
 def request_switchover(
@@ -56,7 +56,7 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
     commits. A failover stays safe, because a replica keeps its transactions when its source changes (rules R3, R6)."""
     others = [m for m in state.sync_set if m not in (state.primary, target, *state.locked)]
     receiving = [m for m in others if receives(state, view.up(state, m))]
-    fit = [m for m in receiving if unfit(state, view, m) is None]  # one that lags would have to apply everything first
+    fit = [m for m in receiving if unfit(state, view, m) is None]  # a lagging replica would have to catch up first
     stay = state.source_acks - 1 - (len(receiving) - len(fit))
     return tuple(fit[max(stay, 0) :])
 

@@ -20,8 +20,8 @@ from raftctl.planner.view import ClusterView, receives
 
 Change = Lockout | ShrinkSyncSet | Admit | GrowSyncSet | ChangeAcks
 
-GRACE_SECONDS = 5.0  # a replica may reconnect or restart within this time and stay in S
-GONE_SECONDS = 120.0  # a host that lost power has started again by then
+GRACE_SECONDS = 5.0  # a replica that reconnects or restarts within this time stays in the sync set
+GONE_SECONDS = 120.0  # a host that lost power usually starts again within this time
 
 
 def maintain(state: ClusterState, view: ClusterView) -> Change | None:
@@ -113,7 +113,7 @@ def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> boo
     if source is None or view.up(state, member) or len(able_without(state, view, member)) >= state.required_acks:
         return False
     if set(state.locked) & set(state.sync_set):
-        return False  # another member is about to leave S, and this one's silence would prevent it
+        return False  # a locked-out member must leave the sync set, and this member's silence would block that
     waits = before is not None and bool(source.gtid_owned & before.gtid_owned)
     return source.semi_sync.clients >= state.source_acks and not waits
 
@@ -186,7 +186,7 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
         return None
     if not lowered and acks > len(rest) and all(_given_up(state, view, m) for m in leavers):
         return _leave_short(state, report, leavers, helped=members_to_rebuild(state, view))
-    # Some transactions may be only on the primary and on the members that leave: k others must hold them first.
+    # Some transactions may be only on the primary and on `leavers`. `required_acks` other replicas must get them first.
     if acks > len(rest) or len(holders := _holders(state, view, rest)) < acks:
         return None
     why = f"all transactions are also on {', '.join(holders)}" if acks else "writes no longer wait for a replica"
@@ -281,16 +281,16 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
     if stays_out and not _is_needed_after_all(state, view, member):
         return None
     if (report.errant or report.needs_rebuild) and member in state.sync_set:
-        return None  # it must leave S first; outside of S it needs its account for the rebuild
+        return None  # it must leave the sync set first; after that, it needs its account for the rebuild
     if member in state.sync_set and not _has_locked(state, view, member):
-        return None  # until then, nobody can tell whether it may leave S, so that writes go on without it
+        return None  # wait for the lock: only then can `_shrink` tell whether writes can go on without this member
     channel = observation.channel
     if member in state.sync_set and channel and (channel.cannot_connect or channel.finds_no_connection):
-        return None  # it could not acknowledge. As soon as it reaches the primary, it learns that its account is locked
+        return None  # it could not acknowledge. Once it reaches the primary, the error changes to 'account is locked'
     if not observation.super_read_only or observation.semi_sync.source_enabled:
         return None
     if member not in state.sync_set and (observation.semi_sync.replica_enabled or _tries_to_receive(observation)):
-        return None  # it could acknowledge without being in S, or receive before it has compared its transactions
+        return None  # it could acknowledge from outside the sync set, or receive before it has compared its GTIDs
     return Admit(based_on=state.version, member=member)
 
 
