@@ -77,7 +77,7 @@ class ForcedWorld(MemberWorld):
         target = self.mysqlds[plan.target]
         held = [t for t in self.acknowledged if target.has(t)]
         lost = len(self.acknowledged) - len(held)
-        # Look for the warning, not for the promise: then a new wording makes this check fail, instead of turning it off.
+        # Look for the warning, not for the promise: then a new wording cannot silently turn this check off.
         warned = any("their number is unknown" in text for text in plan.losses)
         if lost and not warned and is_newest and self.config.acks:
             raise Violation("lost-write", f"{lost} writes are lost, but the reported losses are {plan.losses}")

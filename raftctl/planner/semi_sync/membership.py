@@ -54,7 +54,7 @@ def held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
 def _would_lose_durability(state: ClusterState, name: str, needed: int) -> Refusal:
     text = (
         f"without {name}, writes would wait: too few replicas could acknowledge them. Each write needs "
-        f"{needed} acknowledgements (durability: {state.settings.durability}, durability_policy: strict)"
+        f"{needed} of the replicas (durability: {state.settings.durability}, durability_policy: strict)"
     )
     hint = "add a member first, bring the missing replicas back, or lower the durability"
     return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, hint)
