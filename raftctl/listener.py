@@ -2,9 +2,9 @@
 
 Anybody can connect, but a flood must not delay Raft's heartbeats. So each port has these limits:
 
-- The number of open connections is limited to `PLACES`. To make room, the listener closes an old connection.
-  It counts connections per subnet, and picks the host with the most connections in the busiest subnet.
-  If a host has shown a certificate, some of its connections (up to `PLACES_RESERVED`) are not counted.
+- At most `PLACES` connections are open. To make room, the listener closes an old connection of the busiest host in the
+  busiest subnet. A host that has shown a certificate is protected: up to `PLACES_RESERVED` of its connections do not
+  make it count as busy.
 - The listener sees a new connection only when the client sends data. So silent clients cost no CPU time.
 - TLS handshakes start one at a time, PACE_SECONDS apart. Subnets and hosts take turns.
 - The listener closes a connection if its handshake takes longer than OPEN_SECONDS.

@@ -39,9 +39,9 @@ class Certificate(NamedTuple):
 def server_context(cert: FilePath, key: FilePath, ca: FilePath, *, mutual: bool = False) -> ssl.SSLContext:
     """Create the TLS context with which a controller accepts connections.
 
-    With `mutual`, every client must show a certificate; connections between controllers use this. The API does not, so
-    that load balancers can connect without a certificate. In both cases, only certificates from the cluster's CA are
-    accepted. Raises UsageError if a file cannot be loaded."""
+    With `mutual`, every client must show a certificate. Raft connections need this. Without `mutual`, a certificate is
+    optional, so that load balancers can use the API. If a client shows a certificate, the cluster's CA must have signed
+    it. Raises UsageError if a file cannot be loaded."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED if mutual else ssl.CERT_OPTIONAL

@@ -55,7 +55,7 @@ def opened(path: Path, *, owner: int | None, write: bool = False) -> Iterator[in
 
 
 def read(path: Path, *, owner: int | None, limit: int) -> bytes:
-    """Read the file. Raises OSError if `opened` fails or the file has more than `limit` bytes."""
+    """Read the file. Raises OSError if it is a link, has the wrong owner or exceeds `limit` bytes."""
     with opened(path, owner=owner) as descriptor, open(descriptor, "rb", closefd=False) as file:
         data = file.read(limit + 1)
     if len(data) > limit:

@@ -205,14 +205,13 @@ def force(
 
 
 def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
-    """Refuse if the old primary came back after planning: its new writes could be lost.
+    """Refuse if a lost member has come back since `plan` was made. Its new writes could be lost.
 
-    The caller must first stop the survivors' controllers, so that they cannot let the old primary write.
-    The members that `force-members` excludes can still let it write, but only if they are a majority.
+    The caller must stop the surviving controllers first. Otherwise they could renew the old primary's lease.
 
-    The old primary may also have come back, committed writes and failed again. So, with semi-sync, this
-    function stops the receiver threads of the surviving replicas. It then checks that the new primary has
-    every write that these replicas have acknowledged. Raises RefusedError, MySQLError."""
+    The old primary may also have come back only briefly, and committed writes. To detect this with semi-sync, the
+    function stops the receiver threads of the surviving replicas. It then checks that the new primary has every write
+    that these replicas have acknowledged. Raises RefusedError, MySQLError."""
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
     if refusals := judge_again(rules, cluster.members(), _ask_all(cluster, secrets), plan):
         raise _came_back("; ".join(refusal.text for refusal in refusals), refusals[0].reason)
@@ -300,9 +299,8 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
 def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: int) -> tuple[str, int]:
     """Return the surviving member with the newest Raft log, and the new incarnation.
 
-    The incarnation is a number that grows with each `force-members`. Normally, return the given number.
-    If only members with empty logs have already reached that number, return their highest number plus 1.
-    Raises HostError if all logs are empty."""
+    An incarnation is the serial number of a run of `force-members`. The argument `incarnation` proposes that number.
+    The result is higher if an interrupted run has already used the number. Raises HostError if all logs are empty."""
     logs = {name: end for name, end in ends.items() if end.last_index}
     if not logs:
         raise HostError(f"the Raft logs of {', '.join(ends)} are empty: the cluster cannot continue from them")
@@ -313,7 +311,7 @@ def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: in
 
     donor = max(logs, key=rank)
     latest = max(end.incarnation for end in ends.values())
-    is_behind = logs[donor].incarnation < incarnation <= latest
+    is_behind = logs[donor].incarnation < incarnation <= latest  # only members with empty logs have used the number
     return donor, latest + 1 if is_behind else incarnation
 
 

@@ -158,7 +158,9 @@ def _accepts_writes(server: ServerFacts) -> bool:
 
 
 def _check_writable_source(chosen: str, servers: Mapping[str, ServerFacts]) -> None:
-    """Refuse to promote a replica if a writable server has no source: its writes would be lost."""
+    """Refuse to promote the replica `chosen` while another server still acts as a primary.
+
+    The next writes on that other server would be lost."""
     for name, server in servers.items():
         if servers[chosen].channels and not server.channels and server.gtid_executed and _accepts_writes(server):
             extra = (servers[chosen].gtid_executed - server.gtid_executed).count()

@@ -38,7 +38,7 @@ def hosts_to_renew(
             raise RefusedError(
                 f"{host.name} does not use the certificate authority in {cluster.credentials}",
                 reason="other-authority",
-                hint="copy that directory from the machine on which the authority was replaced",
+                hint="your directory may be outdated: copy it from the machine where you last renewed the authority",
             )
         if not cluster_ca.is_accepted(seen.certificate, authority, now=now):
             found.append(host)

@@ -114,9 +114,9 @@ def _has_worked(host: InventoryHost) -> bool:
 
 
 def check_passwords(cluster: ClusterInventory, facts: Mapping[str, HostFacts], ours: Secrets) -> None:
-    """Refuse an outdated copy of the operator's directory. Raises RefusedError.
+    """Refuse if the MySQL passwords on this machine differ from the passwords on the hosts.
 
-    Such a copy would bring back passwords that were replaced."""
+    Otherwise bootstrap could install outdated passwords again. Raises RefusedError."""
     secrets = {name: found.secrets for name, found in facts.items() if found.secrets is not None}
     used = {name: _fingerprint(theirs) for name, theirs in secrets.items() if theirs.cluster_id == ours.cluster_id}
     _require_ours(cluster, used, ours)

@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 
 Survivors = Annotated[
     list[str],
-    typer.Argument(metavar="NAME...", autocompletion=members, help="Every member that still works, witnesses too."),
+    typer.Argument(
+        metavar="NAME...", autocompletion=members, help="All members that still work, with or without MySQL."
+    ),
 ]
 Target = Annotated[
     str | None, typer.Option("--to", metavar="NAME", help="The new primary [default: the one with the most data].")

@@ -155,7 +155,9 @@ def merge(before: Options | None, **after: Any) -> Options:
 
 
 def _without(taken: set[str], annotation: Any) -> Any:
-    """Remove the flags in `taken` from an option's annotation: the command uses them itself."""
+    """Return a copy of a common option without the flags in `taken`.
+
+    For example, `check` uses -c for --critical. So the common option --cluster loses its -c there."""
     kind, option = get_args(annotation)
     option = copy.copy(option)
     option.param_decls = tuple(flag for flag in option.param_decls if flag not in taken)

@@ -232,7 +232,7 @@ def partition(
     _: Options,
     directory: Directory,
     sides: Annotated[
-        list[str], typer.Argument(metavar="A,B...", help="One argument for each side, with commas between its members.")
+        list[str], typer.Argument(metavar="A,B...", help="The members on one side of the network split, with commas.")
     ],
     one_way: Annotated[
         bool, typer.Option("--one-way", help="Drop only packets from the first side to the second.")
@@ -250,7 +250,7 @@ def partition(
 @app.command("heal")
 @with_options
 def heal(_: Options, directory: Directory) -> None:
-    """Remove all partitions.
+    """Repair the network, so that all members reach each other again.
 
     Example: raftctl sandbox heal /tmp/s
     """

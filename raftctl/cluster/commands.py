@@ -132,15 +132,15 @@ class Lockout(Decision, frozen=True, kw_only=True, tag="lockout"):
 
 
 class ShrinkSyncSet(Decision, frozen=True, kw_only=True, tag="shrink-sync-set"):
-    """Remove `members` from the list of replicas that may acknowledge writes (rule R6).
+    """Remove `members` from the sync set, so that they no longer acknowledge writes (rule R6).
 
     The replication accounts of `members` must already be locked.
-    At least `required_acks` other replicas must have every write that `members` may have acknowledged.
+    Normally, `required_acks` other replicas must have every write that `members` may have acknowledged.
 
-    If too few replicas remain, the result depends on the durability policy:
-    - `available`: this command may lower `required_acks`.
-    - `strict`: commits wait until there are enough replicas again. Set `required_gtids` to the primary's
-      GTID set. From then on, only a member with these transactions can become the primary."""
+    Too few replicas may remain for that. What happens then depends on the setting `durability_policy`:
+    - With `available`, this command may lower `required_acks`.
+    - With `strict`, commits wait until there are enough replicas again. The field `required_gtids` must then hold the
+      primary's GTID set. From then on, only a member with these transactions can become the primary."""
 
     members: tuple[str, ...]
     required_acks: int
@@ -163,9 +163,10 @@ class GrowSyncSet(Decision, frozen=True, kw_only=True, tag="grow-sync-set"):
 class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
     """Change how many replicas must acknowledge each commit (rule R6).
 
-    `source_acks` is the number that the primary waits for. `required_acks` is the number that a failover relies on.
-    One command may lower both. Raising them takes two commands: first `source_acks`, then `required_acks`. Between the
-    two, the primary must start to wait for the new number, and that many replicas must receive all earlier writes."""
+    `source_acks` is the setting for the primary: each new commit waits for this many replicas.
+    `required_acks` is a guarantee: at least this many replicas have every acknowledged write. A failover needs this.
+    One command may lower both numbers. Raising them takes two commands. The first one raises `source_acks`.
+    The second one raises `required_acks`, after the primary uses the new setting and enough replicas have caught up."""
 
     required_acks: int
     source_acks: int
@@ -173,10 +174,10 @@ class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
 
 
 class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
-    """Continue with `survivors` after the majority is permanently lost (rule R10).
+    """Continue with the remaining members (`survivors`) after the majority is lost for ever.
 
-    An operator writes this command into the log of one stopped controller. That controller becomes the only voter.
-    The other controllers (`learners`) start with an empty log. `target` becomes the primary."""
+    An operator writes this command into the log of one stopped survivor. That survivor becomes the only voter.
+    The other survivors are the `learners`: they start with an empty log. `target` becomes the primary (rule R10)."""
 
     incarnation: int  # increases with each ForceMembers
     survivors: tuple[str, ...]
@@ -204,7 +205,7 @@ class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
 
 
 class CompleteJoin(Decision, frozen=True, kw_only=True, tag="complete-join"):
-    """Finish adding a member. `durability` now includes it when counting data members."""
+    """Finish adding a member. From now on, it counts when raftctl computes a majority of replicas."""
 
     member: str
 

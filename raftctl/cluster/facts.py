@@ -34,7 +34,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `disk_full`: the directory without free space, "" if none.
     `damage`: InnoDB's message about damaged data, "" if none.
     `saved`: raftctl saves transactions to a file before it removes them. This is the newest such file, "" if none.
-    `needs_rebuild`: why only a CLONE can repair this server, else "". Always "" if it may not acknowledge writes.
+    `needs_rebuild`: why only a CLONE can repair this server, else "". Only members of the sync set report this.
     `incomplete`: a CLONE started here but did not finish. Treat the server as empty, whatever `observation` says."""
 
     state: MySQLState
@@ -80,13 +80,13 @@ class MemberReport(msgspec.Struct, frozen=True):
     """A controller's report about its own host.
 
     `version`: the version of the cluster state that the controller acts on.
+    `epoch`: a number that grows with each change of primary.
     `fenced_epoch`: the epoch in which this member was fenced, or 0 if it is not fenced (rule R3).
-        Each change of primary starts a new epoch. A fenced replica receives nothing more from the old primary.
-        A fenced old primary is read-only and has no commit in progress.
+        A fenced replica receives nothing more. A fenced old primary is read-only and has no commit in progress.
     `holds`: the GTIDs that this member has executed or received, read *after* it was fenced.
-    `locked` (primary only): the members that cannot acknowledge. The primary has verified this.
-    `source_acks` (primary only): how many acknowledgements a commit waits for, None if that is not certain.
-        The number applies to every commit whose GTID is not yet listed in `mysql.observation`.
+    `locked` (primary only): the members whose replication accounts are locked. They cannot acknowledge writes.
+    `source_acks` (primary only): how many acknowledgements each new commit waits for, None if that is not certain.
+        Older commits may have waited for fewer. This report lists their GTIDs in `mysql.observation`.
     `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
         If mysqld left the group in another way, the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.

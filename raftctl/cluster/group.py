@@ -5,8 +5,8 @@ If all members have left the group, the log also decides which member bootstraps
 
 `state.sync_set` lists the members of the last working group. Any of them may hold committed writes.
 `state.locked` lists the members that must stay out of the group. raftctl locks their MySQL accounts.
-Otherwise, such a member could connect to a new group and count those servers as part of its old group.
-It could then acknowledge writes that no other member has.
+Without the lock, such a member could connect to the servers of a new group. It would wrongly believe that its old
+group has a majority again, and would acknowledge writes that no other member has.
 
 A group created without raftctl may use `communication_stack=XCOM`, which ignores account locks.
 Its members still cannot reach a new group: new groups always use the `MYSQL` stack, on other ports."""
@@ -84,7 +84,7 @@ def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterSta
     """Begin a failover: all members leave the group, and one member bootstraps a new one.
 
     Exception: if a two-member group has lost one member, the survivor (`command.target`) continues alone.
-    All other members must then stay out of the group."""
+    raftctl then keeps every other member of the cluster out of the group."""
     # A second BeginFailover (`group-lost`) makes both members report their GTIDs again. It has two possible reasons.
     # Either the survivor hangs and the lost member is back. Or the primary left the group before it was killed,
     # so the group may have continued without it.

@@ -1,4 +1,4 @@
-"""What one member knows about its MySQL group. `raftctl.mysql.group` reads it."""
+"""Data classes for what one member knows about its MySQL group."""
 
 from __future__ import annotations
 

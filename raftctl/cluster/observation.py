@@ -149,9 +149,10 @@ class MySQLObservation(msgspec.Struct, frozen=True):
 
     @property
     def is_quiet(self) -> bool:
-        """Whether mysqld is read-only and no commit is in progress.
+        """Whether mysqld reports that it is read-only and that no commit is in progress.
 
-        More commits can still follow, unless the action StopWriting has also succeeded."""
+        This is no proof that writes have ended: MySQL reports read-only too early, while SET GLOBAL still waits.
+        For a proof, the action StopWriting must also have succeeded."""
         return self.is_read_only and self.semi_sync.wait_sessions == 0 and not self.gtid_owned
 
     @property

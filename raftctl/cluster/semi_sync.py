@@ -142,7 +142,9 @@ def _proven(state: ClusterState, command: c.Promote) -> bool:
 
 
 def previous_primary_proves(state: ClusterState) -> bool:
-    """Whether the old primary still has all acknowledged writes: no loss was detected."""
+    """Whether raftctl may assume that the old primary has all acknowledged writes.
+
+    False only in a failover that began because the primary lost writes."""
     return state.phase is not Phase.FAILOVER or state.failover_cause != c.Cause.WRITES_LOST
 
 

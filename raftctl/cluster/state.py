@@ -189,7 +189,8 @@ class ClusterState(msgspec.Struct, frozen=True):
     def accounts(self) -> int:
         """A number that changes whenever the replication accounts need an update.
 
-        Adding or removing a member changes the number. So does `force-members`, which may undo such a step."""
+        It changes when a member is added or removed. It also changes with `force-members`, because that command may
+        bring back an older list of members."""
         return self.member_changes + self.incarnation - 1
 
     @property

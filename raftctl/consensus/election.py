@@ -182,8 +182,9 @@ def _vote_refusal(state: State, message: PreVote | RequestVote) -> str:
 def _outranks(state: State, message: PreVote) -> bool:
     """Whether this node wins against another candidate with an equal log. The greater id wins.
 
-    Exceptions: this node loses if the other candidate voted against it, or if its count of lost elections
-    has reached INSISTING_CAMPAIGNS. The other candidate may then be the only one that can reach a majority."""
+    There are two exceptions, because the other candidate may be the only one that can reach a majority:
+    - This node loses if the other candidate has refused to vote for this node.
+    - This node loses if it has already lost INSISTING_CAMPAIGNS elections in a row."""
     if state.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE) or state.campaigns > INSISTING_CAMPAIGNS:
         return False
     equal_logs = (message.last_log_index, message.last_log_term) == (state.log.last_index, state.log.last_term)

@@ -1,13 +1,10 @@
 """The Raft log in memory: which entries are durable, committed and applied.
 
-    start <= applied <= min(commit, durable);   commit <= last;   durable <= last
+A new entry is first only in memory. It is *staged* when the caller gets it to write it to disk, and *durable* when the
+caller reports that the write is done. Each write has a number, its ticket. Only durable, committed entries are applied.
 
-A snapshot from the leader replaces the whole log. Until that snapshot is durable and applied, `applied` is below
-`start`. Appending and truncating entries can also change who votes: the newest configuration in the log is in force.
-
-An entry is first appended (in memory), then staged (handed to the caller, who writes it to disk), then durable (the
-caller reported that the write is done). Each write has a number, its ticket.
-"""
+The log starts after the last snapshot. A snapshot from the leader replaces the whole log at once, but is applied only
+when it is durable. Appending and truncating entries can change who votes: the newest configuration is in force."""
 
 from __future__ import annotations
 
@@ -116,10 +113,10 @@ class RaftLog:
         assert first > self.commit_index, f"truncating committed entry {first}"
         del self._entries[first - self.start_index - 1 :]
         self.configurations.truncated(first)
-        self._keep_claims(first - 1)
+        self._limit_durable(first - 1)
 
-    def _keep_claims(self, last: int) -> None:
-        """Forget that entries after index `last` are on disk or are being written."""
+    def _limit_durable(self, last: int) -> None:
+        """Limit the indexes that track disk writes to `last`. Later entries are no longer durable."""
         self.durable_index = min(self.durable_index, last)
         self._staged_index = min(self._staged_index, last)
         self._in_flight = deque((ticket, min(claim, last)) for ticket, claim in self._in_flight)
@@ -142,7 +139,7 @@ class RaftLog:
         Everything that the snapshot covers is committed."""
         assert snapshot.index > self.commit_index
         assert self.term_at(snapshot.index) != snapshot.term
-        self._keep_claims(self.commit_index)
+        self._limit_durable(self.commit_index)
         self._entries = []
         self.configurations = Configurations(snapshot.membership, base_index=snapshot.index)
         self._begin_after(snapshot)

@@ -1,7 +1,7 @@
-"""Collect messages and events for the next `Ready`.
+"""Collect the messages and events that the Raft algorithm hands to its caller.
 
-A `Ready` lists the work that the code around the Raft algorithm must do. Each disk write has a number, its ticket.
-A message that depends on a write waits until that code reports the write as done. Other messages leave at once."""
+Some messages must wait until a disk write is done. Each disk write has a number, called its ticket.
+The caller reports the ticket when the write is done. All other messages are sent at once."""
 
 from __future__ import annotations
 
@@ -74,9 +74,9 @@ class Outbox:
         return self.issued_ticket
 
     def close_ticket(self, ticket: int) -> list[AnyMessage]:
-        """Mark `ticket` and all earlier ones as durable.
+        """Record that all disk writes up to number `ticket` are done.
 
-        Returns the messages that may leave now."""
+        Return the messages that waited for these writes. They may now be sent."""
         assert self.persisted_ticket <= ticket <= self.issued_ticket, f"ticket {ticket} was not issued"
         self.persisted_ticket = ticket
         while self._writing and self._writing[0][0] <= ticket:

@@ -230,9 +230,8 @@ class Raft:
     def peer_lost(self, peer: str, now: float, *, renewed: bool = False) -> None:
         """Handle a lost connection to `peer`. If `peer` is the leader, start an election at once.
 
-        Pass `renewed=True` if this node closed the connection on purpose, or `peer` reconnected without a restart.
-        Then no election starts. If it did, two followers that reconnect at the same time could replace a
-        healthy leader."""
+        Exception: with `renewed=True`, start no election. Pass it if this node closed the connection on purpose, or if
+        `peer` reconnected without a restart. This keeps two reconnecting followers from replacing a healthy leader."""
         state = self._state
         state.advance(now)
         if state.leadership is not None:

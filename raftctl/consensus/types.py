@@ -217,10 +217,10 @@ class ReadResult(msgspec.Struct, frozen=True):
 class Ready(msgspec.Struct, frozen=True):
     """Everything the caller must do now, in this order:
 
-    1. Send `messages` at once, without waiting for step 2. This is safe: a leader counts its own
-       copy of an entry towards the majority only after the fsync (Raft thesis 10.2.1).
+    1. Send `messages` at once. None of them depends on step 2: Raft holds back votes and acknowledgements until their
+       data is on disk. A leader counts its own copy of an entry only after the fsync (Raft thesis 10.2.1).
     2. Save `hard_state`, `snapshot` and `entries` in one durable write, in this order. Skip empty fields.
-       A crash may cut off the end of this write, but must not leave a gap.
+       After a crash, the end of this write may be missing, but never a part in the middle.
        `snapshot` replaces the whole log. `entries` overwrite the log, starting at their first index.
     3. After the fsync, call `Raft.persisted(ticket)`. `ticket` is the write's number (0: nothing to write).
        Report writes in order. If several writes share one fsync, you need to report only the last write.

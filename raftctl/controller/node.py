@@ -279,7 +279,7 @@ class Node:
                 index = await self.raft.read_index(timeout=CONFIRM_SECONDS)
             except TimeoutError:
                 continue
-            logger.info("state confirmed up to index %d", index)
+            logger.info("this controller has caught up with the leader (Raft log index %d)", index)
             self._confirmed = True
             self.known.log_confirmed()
             if self.reconciler is not None:
@@ -308,7 +308,9 @@ class Node:
 
         Called when `raftctl force-members` has excluded this member (rule R10)."""
         now = self._current.incarnation
-        logger.warning("`force-members` (run #%d) excluded this host from the cluster (previous run: #%d)", later, now)
+        logger.warning(
+            "`force-members` excluded this host; the cluster's incarnation changed from %d to %d", now, later
+        )
         in_background(self._join_with_empty_log(later, branch))
 
     async def _join_with_empty_log(self, later: int, branch: str) -> None:

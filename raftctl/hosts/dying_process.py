@@ -28,8 +28,8 @@ def is_dying(pid: int) -> bool:
 def watch_threads(pid: int) -> list[int]:
     """Return file descriptors that signal a process's death early. The caller closes them.
 
-    Each becomes readable when one of the two oldest threads ends (not counting the main thread). One is not
-    enough: it could be the last to end, which is slow because it frees the memory. Empty before Linux 6.9."""
+    Each descriptor watches one thread, and becomes readable when that thread ends. The last thread ends late, because
+    it must free the memory. So the function watches two threads. Before Linux 6.9, the list is empty."""
     descriptors = []
     with contextlib.suppress(OSError):
         # The list is sorted oldest first. Skip the main thread: Linux reports its end only after all other threads.

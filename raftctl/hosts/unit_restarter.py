@@ -29,8 +29,8 @@ class UnitRestarter:
     def restart(self, *, silent_pid: int | None, timeout: float) -> str:
         """Restart the unit, and return a text that says whether it hung or was down.
 
-        `silent_pid` is the process that answered last. If a newer process is still starting, do nothing and return "".
-        Raises HostError, for example if the unit is masked."""
+        `silent_pid` is the process that has stopped answering. If another process has replaced it and is still
+        starting, do nothing and return "". Raises HostError, for example if the unit is masked."""
         pid = self._services.main_pid(self._unit, timeout=timeout)
         if pid is not None and pid != silent_pid:
             if not self._had_its_time(pid):

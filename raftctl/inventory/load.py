@@ -81,7 +81,7 @@ def find_inventory(
                     return path
                 ignored(path)
                 raise UsageError(
-                    "./inventory.yaml is unsafe, and an inventory found elsewhere may describe another cluster",
+                    "raftctl does not use ./inventory.yaml, because another user could have changed it",
                     hint="name your inventory with -i FILE or RAFTCTL_INVENTORY",
                 )
     raise UsageError(

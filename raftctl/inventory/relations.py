@@ -124,7 +124,9 @@ def _check_nothing_shared(clusters: Mapping[str, ClusterInventory]) -> None:
 
 
 def _places(host: InventoryHost) -> Iterator[tuple[str, str, str]]:
-    """Yield (setting, scope, value) for each port and path that must be unique in its scope."""
+    """Yield (setting, scope, value) for each port and path that two hosts must not share.
+
+    The scope says where the value must be unique: in the whole network, or only on one machine."""
     ports = [("raftctl_raft_port", host.raft_port), ("raftctl_api_port", host.api_port)]
     if host.has_mysql:
         ports.append(("raftctl_mysql_port", host.mysql_port))

@@ -151,7 +151,7 @@ def admit(conn: Connection, *members: str) -> None:
 def _alter(conn: Connection, users: Collection[str], what: str, *, timeout: float | None = None) -> None:
     """Run one ALTER USER for all `users`: separate statements would each wait for the disk.
 
-    Skipping missing accounts is safe: nobody can use them, and `keep_accounts` can later create them as locked."""
+    Accounts that do not exist are skipped. That is safe, because nobody can log in with them."""
     accounts = ", ".join(["%s@'%%'"] * len(users))
     conn.execute(f"ALTER USER IF EXISTS {accounts} {what}", tuple(users), timeout=timeout)
 

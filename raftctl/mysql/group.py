@@ -165,10 +165,10 @@ def never_wait(conn: Connection) -> None:
 
 
 def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, str] = _NONE, *, timeout: float) -> None:
-    """Configure the Group Replication plugin before it starts.
+    """Set the variables of the Group Replication plugin. `online` contains additional variables.
 
-    `online`: extra settings that can also change in a running group. Settings that already have the wanted value are
-    skipped, because MySQL refuses to set some of them in a running group."""
+    Variables that already have the wanted value are not set again. So the call also works if the group runs,
+    although MySQL then refuses to set some of them."""
     # With XCOM, leave ssl_mode unchanged: it must be the same on all members.
     mode = {"ssl_mode": "VERIFY_CA"} if settings.communication_stack == "MYSQL" else {}
     wanted: dict[str, Any] = asdict(settings) | {
@@ -220,12 +220,11 @@ def found(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
     """Bootstrap a new group with this server as its only member.
 
     This server must have executed or received every transaction of every member.
-    If members might still be in the old group, the caller must first lock their accounts. Lock them on every
-    server of the new group, including servers that join later. Otherwise the old primary could reconnect
-    and treat the new group's servers as members of the old group.
 
-    A failed call may still bootstrap the group. So wait for this mysqld to exit before you bootstrap
-    another server."""
+    Some members might still be in the old group. Their replication accounts must be locked on this server, and on
+    each server that joins later. Otherwise the old primary could reconnect and acknowledge writes again.
+
+    Even a failed call may have bootstrapped the group. So do not bootstrap another server while this mysqld runs."""
     if _must_start(conn, timeout=timeout):
         with _bootstrapping(conn, timeout=timeout):
             _start(conn, account, timeout=timeout)
@@ -247,9 +246,9 @@ def join(conn: Connection, account: GroupAccount, *, clone: bool = False, timeou
 
 
 def prove_commit(endpoint: Endpoint, *, timeout: float) -> None:
-    """Commit an empty transaction on a primary. Raises MySQLError on failure.
+    """Commit an empty transaction to prove that a primary can commit. Raises MySQLError.
 
-    `read_view` cannot prove that commits work. If an expelled member reconnects, it briefly still sees all members."""
+    MySQL's list of group members is no such proof. After a reconnect, an expelled member briefly shows the old list."""
     with connect(endpoint, connect_timeout=timeout, timeout=timeout) as conn:
         never_wait(conn)
         conn.execute(EMPTY_TRANSACTION, timeout=timeout)
@@ -258,8 +257,8 @@ def prove_commit(endpoint: Endpoint, *, timeout: float) -> None:
 def leave(conn: Connection, *, timeout: float) -> None:
     """Leave the group; the server becomes read-only.
 
-    This takes 3 seconds, or more than 30 if the group has no majority. In a group of two, the remaining member may lose
-    its majority if the replication account of this server is locked."""
+    This takes 3 seconds, or more than 30 if the group has no majority."""
+    # If this server's account is locked, the other member of a group of two may lose its majority now.
     conn.execute("STOP GROUP_REPLICATION", timeout=timeout)
     conn.wait_until("the member to leave its group", lambda: read_view(conn).state is GroupState.OFFLINE, timeout)
 

@@ -43,10 +43,10 @@ NEVER_PERSISTED: Final = (
 
 
 def changed(settings: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the settings that differ from their safe value in IN_FORCE, as `name = value`.
+    """Return each variable that has an unsafe value, as `name = value`.
 
-    `settings`: the server's global variables. Missing ones are skipped, such as those of a plugin that is not
-    loaded."""
+    `settings` holds the server's global variables. The constant IN_FORCE lists the safe values. A variable that the
+    server does not have is skipped, for example if its plugin is not loaded."""
     return tuple(
         f"{name} = {settings[name]}"
         for name, value in IN_FORCE.items()

@@ -3,9 +3,9 @@
 This runs twice a second, so it must be cheap. It reads only system variables and performance_schema,
 without locks. The queries pack all values into one JSON column, because PyMySQL is slow with many columns.
 
-These queries hang while a statement like CREATE USER waits for an acknowledgement. raftctl then fences mysqld.
-This is intended, because mysqld could otherwise hang for ever: the statement locks the privilege tables, so nobody
-can log in. A disconnected replica therefore cannot reconnect to send the acknowledgement."""
+A statement like CREATE USER locks the privilege tables while it waits for an acknowledgement. If the replicas are
+disconnected, they cannot log in to acknowledge it, so mysqld hangs for ever. In that case, these queries hang too.
+That is useful: raftctl notices the hang and fences mysqld."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Start, stop and redirect the replication of one server (rules R3 and R5).
+"""Start, stop and redirect the replication of one server. See rules R3 and R5 in ARCHITECTURE.md.
 
 Each function verifies its result before it returns. Each statement and each wait may take `timeout` seconds."""
 
@@ -42,7 +42,7 @@ class Source:
 def stop_receiver(conn: Connection, *, spare: Collection[int], timeout: float) -> None:
     """Stop the receiver (I/O thread) and sync the relay log, for a failover (rule R3).
 
-    Call this only on mysqld's own host. `spare`: thread ids of sessions that `stop_receiving` must not kill."""
+    Call this only on mysqld's own host. It may kill old sessions of raftctl, except the thread ids in `spare`."""
     stop_receiving(conn, spare=spare, timeout=timeout)
     sync_relay_logs(conn, timeout=timeout)  # the reported transactions must survive a power failure
 
@@ -126,11 +126,11 @@ def wait_applied(conn: Connection, gtids: GTIDSet, *, timeout: float) -> bool:
 
 
 def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
-    """Stop receiving, and set the source for the next start.
+    """Stop the receiver thread, and change the replication source. Does not start the receiver again.
 
-    If only the address or the account changes, the applier keeps running, which saves time. The applier rolls back a
-    partly received transaction when the new source's first event arrives. Raises NotApplied if received transactions
-    are not applied yet: CHANGE REPLICATION SOURCE may discard them (rule R5). Manual:
+    All received transactions must already be applied, because CHANGE REPLICATION SOURCE may discard them (rule R5).
+    Otherwise this raises NotApplied. To save time, the applier keeps running if only the address or account changes.
+    MySQL rolls back a partly received transaction when the new source's first event arrives. Manual:
     https://dev.mysql.com/doc/refman/8.4/en/change-replication-source-to.html"""
     configured = conn.query(
         "SELECT HOST AS host, PORT AS port, USER AS user, AUTO_POSITION = '1' AND SSL_ALLOWED = 'YES'"

@@ -69,7 +69,7 @@ def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path) -> Sa
                         found |= GTIDSet([transaction.gtid])
         if not found:
             raise BinlogError(
-                Path(files.binlog_index), Unreadable.NO_FILE, f"lists no binary log that contains {gtids}"
+                Path(files.binlog_index), Unreadable.NO_FILE, f"no binary log in this index contains {gtids}"
             )
     return Saved(str(directory / name), found)
 

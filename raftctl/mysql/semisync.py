@@ -38,14 +38,13 @@ FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_sourc
 def become_source(conn: Connection, required_acks: int, *, spare: Collection[int], timeout: float) -> None:
     """Make every commit wait for `required_acks` replicas (at least 1). Raises NotVerified.
 
-    Decreasing `required_acks` can let waiting commits finish. So record a decrease in the Raft log before
-    this call. Record an increase after this call (rule R6).
-    Before an increase, this function kills the other sessions of `conn`'s account, except those in `spare`.
-    The reason: a delayed SET from an old session could undo the increase."""
+    The Raft log must never promise more acknowledgements than the primary waits for (rule R6). So the caller records
+    a lower number before this call, and a higher number only after it.
+    This may kill old sessions of raftctl, except the thread ids in `spare`."""
     assert required_acks >= 1, required_acks
     state = conn.query(_SOURCE_STATE, timeout=timeout)[0]
     if required_acks > _waits_for(state):
-        end_own_sessions(conn, spare=spare, timeout=timeout)
+        end_own_sessions(conn, spare=spare, timeout=timeout)  # a delayed SET of an old session could undo the increase
         if state["enabled"]:  # read again: it may have fallen back to asynchronous replication meanwhile
             state = conn.query(_SOURCE_STATE, timeout=timeout)[0]
     if _has_fallen_back(state):
@@ -86,9 +85,9 @@ def _has_fallen_back(state: Row) -> bool:
 
 
 def _end_fallback(conn: Connection, *, timeout: float) -> None:
-    """Return from asynchronous to semi-synchronous replication at once.
+    """Switch semi-sync on again after MySQL has fallen back to asynchronous replication.
 
-    This sets the acknowledgement count so high that no commit can finish. The caller must then set the real count."""
+    As a side effect, the acknowledgement count is left so high that no commit can finish. The caller must lower it."""
     # With this count, MySQL cannot return to semi-sync by itself between the check and the SET below.
     _set_up_source(conn, UNREACHABLE_ACKS, timeout=timeout)
     if _has_fallen_back(conn.query(_SOURCE_STATE, timeout=timeout)[0]):

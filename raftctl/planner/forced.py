@@ -102,7 +102,9 @@ class ForceRules(Protocol):
     """The rules of `raftctl force-members` that depend on the replication engine."""
 
     def hears_mysqld(self, seen: MySQLObservation, address: str) -> str:
-        """Describe how the server `seen` is connected to `address`. Return "" if it is not."""
+        """Say whether a server still has a replication connection with the mysqld at `address`.
+
+        `seen` is that server's state. Return a phrase for a message, or "" if there is no such connection."""
 
     def continues_by_itself(self, state: ClusterState, reports: Mapping[str, MemberReport]) -> bool:
         """Whether the members recover without an operator once Raft has a majority.
@@ -186,7 +188,7 @@ def judge_again(
 ) -> list[ForceRefusal]:
     """Return a refusal for each excluded member that has come back since `plan` was made.
 
-    `probes` must be fresh. The survivors' controllers are stopped by now, so they cannot report such a member."""
+    `probes` must be fresh, direct checks of the hosts."""
     silent = [m for m in plan.excluded if m in members and m not in plan.fence]
     return list(_excluded_that_answer(rules, members, probes, plan.survivors, silent, may_fence=False))
 
@@ -210,9 +212,9 @@ def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | Non
 
 
 def _has_rival(state: ClusterState, probes: Mapping[str, SurvivorProbe], excluded: Iterable[str]) -> bool:
-    """Whether an earlier `force-members` has put an excluded member in a separate cluster.
+    """Whether one of the `excluded` members belongs to a second cluster, made by `force-members`.
 
-    Both clusters may then accept writes. So the command must run again, even if this cluster has a majority."""
+    Both clusters may accept writes. The operator must be allowed to end this, even if this cluster has a majority."""
     others = [found.facts.state for m in excluded if (found := probes.get(m)) and found.facts]
     return any(other.incarnation >= state.incarnation and other.branch != state.branch for other in others)
 

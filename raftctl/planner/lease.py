@@ -27,7 +27,7 @@ class Lease:
         self._until = started
 
     def asked(self, seq: int, now: float) -> None:
-        """Record that report `seq` is sent now."""
+        """Remember when request number `seq` was sent. If the leader grants it, the lease starts then."""
         self._sent[seq] = now
         while len(self._sent) > _REMEMBERED:
             self._sent.popitem(last=False)
@@ -47,7 +47,7 @@ class Lease:
         return max(0.0, self._until - now) if epoch == self._epoch else 0.0
 
     def left(self, now: float) -> float:
-        """Return the seconds until the lease ends. Ignore any change of primary."""
+        """Return the seconds until the lease expires, even if another member is now the primary."""
         return max(0.0, self._until - now)
 
     def is_over(self, now: float, *, ttl: float) -> bool:

@@ -62,7 +62,8 @@ class ProbeResult(msgspec.Struct, frozen=True):
 class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     """What the controller knows besides the result of probing mysqld.
 
-    LocalContext and MySQLFacts explain most fields. The caller must get the value of `confirmed` before it probes."""
+    `confirmed` is True if this controller has caught up with the leader. The caller reads it before the probe, so that
+    the probe is never older than the state. The classes LocalContext and MySQLFacts explain the other fields."""
 
     confirmed: bool
     lease_valid: bool = False
@@ -85,7 +86,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
 class Memory:
     """What a controller remembers about its mysqld. Times are monotonic seconds.
 
-    `report` is the latest report for the other members. The argument `rules` lets tests break a rule on purpose."""
+    `report` is the latest report for the other members.
+    Tests can pass faulty decision functions to the constructor (`rules`), to check that the fault is noticed."""
 
     def __init__(
         self,
@@ -147,25 +149,19 @@ class Memory:
         return plan
 
     def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
-        """Decide whether to fence or kill the local mysqld when it does not answer.
+        """Return the action that stops a local mysqld which does not answer, or () to keep waiting.
 
-        Semi-sync: fence mysqld if it is the primary, or if it is the old primary and not yet a normal replica.
-        Fencing may kill mysqld, and recovery is slow. So if no member can take over, wait HANGING_SECONDS first.
-        Never fence mysqld while it starts, because a long relay log can make every start slow.
-
-        Group Replication: kill mysqld, so that it restarts, in these three cases:
-        - This member is the primary, failover is automatic, and mysqld has not answered for HANGING_SECONDS.
-        - This member must stay out of the group (`state.locked`).
-        - A failover is promoting another member. Wait HANGING_SECONDS before killing mysqld a second time.
-
-        A failover never kills the mysqld that it promotes, because some writes may exist only in its memory.
-        In a group of two, killing that mysqld could also let the other member accept writes."""
+        With semi-sync, the action fences mysqld. With Group Replication, it kills mysqld, which then restarts."""
         hangs = known.unanswered_seconds >= HANGING_SECONDS
         if rules.needs_lease:
+            # Fencing may kill mysqld, and recovery is slow. So if no member can take over, wait HANGING_SECONDS first.
+            # Never fence mysqld while it starts, because a long relay log can make every start slow.
             is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)
             has_successor = state.is_failover_automatic and len(state.sync_set) > 1
             is_failed = self._me == state.primary and (has_successor or hangs)
             return (Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
+        # A failover never kills the mysqld that it promotes, because some writes may exist only in its memory.
+        # In a group of two, killing that mysqld could also let the other member accept writes.
         group_is_lost = state.phase is Phase.FAILOVER and state.target != self._me and (hangs or not known.killed)
         is_failed_primary = hangs and state.primary == self._me and state.is_failover_automatic
         must_end = self._me in state.locked or group_is_lost or is_failed_primary

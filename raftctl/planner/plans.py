@@ -33,12 +33,11 @@ class Verdict(msgspec.Struct, frozen=True):
 class LocalContext(msgspec.Struct, frozen=True):
     """What the controller knows besides the cluster state and the observation.
 
-    `confirmed`: after its last start, this controller has caught up with a leader. That leader had a majority.
+    `confirmed`: since its last start, this controller has caught up with the current Raft leader.
     `lease_valid`: this member has the leader's time-limited permission to accept writes (rule R7).
     `proofs`: facts about this mysqld that the controller has already verified, such as which accounts are locked.
-    `commits_stalled`: the same commits have been waiting for acknowledgements for a while. In a MySQL group: the
-        primary's commits hang, although it reaches all members.
-    `group_stalled`: the primary of a MySQL group reaches all members, but cannot commit even an empty transaction.
+    `commits_stalled`: the same commits have been waiting for a while, for replicas or for the MySQL group.
+    `group_stalled`: a worse case, in a MySQL group. Even raftctl's empty test transaction hangs on the primary.
     `replica_connected`: another replica that can acknowledge has connected while commits were waiting.
     `held_up`: either the last action timed out waiting for a lock, or the applier has work but makes no progress.
     `retry_applier`: the applier stopped with an error, and it is time to start it again.
@@ -51,7 +50,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     `unverified`: a CLONE finished, but InnoDB has not checked the data yet.
     `errant`: transactions that somebody wrote to this server while it was a replica. The operator decides about them.
     `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
-    `password_in_use`: the replication login is up to date. This covers the password and the certificate check."""
+    `password_in_use`: replication uses the current password, and also the current CA file."""
 
     confirmed: bool
     lease_valid: bool

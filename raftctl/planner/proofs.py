@@ -39,11 +39,12 @@ class Proofs(msgspec.Struct, frozen=True):
     An epoch is a number that grows with each change of primary.
     `session`: identifies the connection to mysqld. All these facts are valid only for that connection.
     `stopped_epoch`: the epoch in which StopReceiver, StopWriting or LeaveGroup last succeeded.
-    `receiver_epoch`: the epoch in which the receiver thread was last started. AskPrimary resets it to 0.
+    `receiver_epoch`: the epoch in which the receiver thread was last started. It is 0 after each AskPrimary.
     `locked`: the members whose replication accounts are locked on this server.
     `source_acks`: how many acknowledgements a commit waits for.
-    `accounts`: this server has the replication accounts of all members. The value is the version of the member list.
-    `primary_executed`: the primary's GTIDs in epoch `asked_epoch`. Joining a MySQL group resets it to None."""
+    `accounts`: the version of the member list for which this server has all replication accounts.
+    `primary_executed`: the GTIDs that the primary has sent in answer to AskPrimary. None after joining a MySQL group.
+    `asked_epoch`: the epoch of that answer."""
 
     session: int = 0
     stopped_epoch: int = 0

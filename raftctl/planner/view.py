@@ -20,12 +20,12 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     """The last report of a member. Ages are seconds on the leader's monotonic clock.
 
     `age`: time since the report arrived.
-    `heard_seconds`: how long reports have been arriving. It restarts at 0 after a gap of `silence_deadline`.
+    `heard_seconds`: how long reports have been arriving. It restarts at 0 after a long gap.
     `receiving_age`: time since the last report that showed a working replication connection to any primary.
     `hung_up_seconds`: time since the member's controller closed its connection to the leader, or died.
         None if the member is connected. Also None if the leader closed the connection.
-    `first`: the first report since `version`, `locked` or `source_acks` last changed.
-        It shows which transactions the member had when that change took effect.
+    `first`: the first report that showed the member's current version, account locks and acknowledgement count.
+        It tells which transactions the member had when these took effect.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet."""
 
     report: MemberReport
@@ -90,8 +90,8 @@ class ClusterView(msgspec.Struct, frozen=True):
 def has_writes_to_save(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the member may hold acknowledged writes that the primary lacks.
 
-    If so, the leader must not order a rebuild (BeginRebuild), because that would delete these writes. A rebuild that
-    the member starts by itself is allowed: it first saves the writes to a file."""
+    If so, the leader must not order a rebuild (BeginRebuild), because that would delete these writes. The leader waits
+    instead. The member will save the writes to a file and then rebuild itself."""
     report, primary = view.up(state, name), view.up(state, state.primary)
     if report is None or not state.may_lack_writes or receives(state, report):
         return False

@@ -97,7 +97,7 @@ class PeerTransport:
     - `on_connected(peer)` and `on_disconnected(peer, reason)` strictly alternate for each peer.
     - `on_messages(peer, messages)` gets incoming messages, and `on_event(event)` gets events to log.
     - `on_superseded` runs if a peer refuses this node because this node missed a `raftctl force-members`.
-    - `settled(peer)` must return only when a new connection works. `set_tls` uses it to reconnect peers one by one.
+    - `settled(peer)` waits until a new connection to `peer` works. `set_tls` awaits it, to reconnect peers one by one.
 
     `dead_after`: a connection counts as dead after this many seconds without progress.
     `uids`: the unique id of each host, including this one. A peer with the wrong id is refused."""

@@ -135,9 +135,9 @@ class DiallerHandshake:
         return _hello(self._me)
 
     def answer(self, body: bytes) -> tuple[bytes, Identity]:
-        """Check the acceptor's hello. Return b"" (nothing more to send) and the peer's identity.
+        """Check the peer's reply, which ends the handshake. Raises Refused.
 
-        Raises Refused."""
+        Return the bytes to send next (always empty) and the peer's identity."""
         reply = _decode(body, _Hello | _Refused)
         if isinstance(reply, _Refused):
             raise Refused(
@@ -155,7 +155,7 @@ class DiallerHandshake:
 class AcceptorHandshake:
     """The handshake on the side that accepted the connection.
 
-    `is_peer` tells whether the host with this certificate is a member."""
+    The constructor takes a callback `is_peer`. It says whether a certificate belongs to a member of the cluster."""
 
     dialled: Final = False
 

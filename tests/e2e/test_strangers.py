@@ -82,7 +82,7 @@ def restart(stage: Stage, member: str) -> float:
     def joined() -> float | None:
         lines = log.read_text()[before:].splitlines()
         at = [said_at(line) for line in lines]
-        confirmed = [said_at(line) for line in lines if "state confirmed" in line]
+        confirmed = [said_at(line) for line in lines if "caught up with the leader" in line]
         return (confirmed[0] - at[0]).total_seconds() if confirmed else None
 
     return wait_until(joined, what=f"{member} is back", timeout=60)

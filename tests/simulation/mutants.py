@@ -232,7 +232,7 @@ MUTANTS = [
     Mutant(
         "let a write of the old log count after a snapshot replaced it",
         "consensus/log.py",
-        "        self._keep_claims(self.commit_index)\n        self._entries = []",
+        "        self._limit_durable(self.commit_index)\n        self._entries = []",
         "        self._entries = []",
     ),
     Mutant(

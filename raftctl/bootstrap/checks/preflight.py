@@ -284,9 +284,7 @@ def _settings(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
 
 
 def _wrong_settings(mysql: ServerFacts) -> list[Setting]:
-    """Return the required and advised settings that have a wrong value.
-
-    Skips any of SWITCHED_SETTINGS that SET GLOBAL has changed, because its value at startup is unknown."""
+    """Return the required and advised settings that have a wrong value."""
     everything = member_settings(version=(9, 0, 0), server_id=1, report_host="", report_port=0, admin_port=0)
     ignored = NOT_IN_A_GROUP if mysql.group is not None else ()
     return [
@@ -295,6 +293,7 @@ def _wrong_settings(mysql: ServerFacts) -> list[Setting]:
         if setting.name in (*REQUIRED_SETTINGS, *ADVISED_SETTINGS)
         and setting.name not in ignored
         and not _same(setting.name, mysql.variables.get(setting.name, ""), setting.value)
+        # After SET GLOBAL, the value at the next start is unknown.
         and not SWITCHED_SETTINGS.get(setting.name, frozenset()) & mysql.dynamic
     ]
 

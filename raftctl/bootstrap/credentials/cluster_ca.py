@@ -30,7 +30,7 @@ COPY_DIRECTORY = "copy the whole directory from the machine where you last ran `
 class KeyPair(NamedTuple):
     """A certificate and its key in PEM format. `repr` does not show the key.
 
-    Only a CA has a `chain`: certificates in which each earlier CA signs the CA that replaced it."""
+    Only a CA has a `chain`. When a CA is replaced, the old CA signs the new one. `chain` keeps these certificates."""
 
     certificate: bytes
     key: bytes

@@ -89,7 +89,7 @@ class KnownMembers:
 
     @property
     def members(self) -> dict[str, Member]:
-        """The members in the cluster state, or those in `newest` if that list is newer."""
+        """The newest list of members that this controller knows. It may be newer than the Raft log."""
         state = self._log.state
         return state.members if state.members and state.member_changes >= self.newest.number else self.newest.members
 

@@ -76,7 +76,7 @@ class LeaderAnswer(msgspec.Struct, frozen=True, tag="answer"):
 
 
 class Holdings(msgspec.Struct, frozen=True, tag="holdings"):
-    """Ask for the transactions of the member's mysqld.
+    """Ask a member for the GTID set of its mysqld.
 
     `for_clone`: the sender wants to clone that mysqld. The member then refuses until its mysqld has applied all
     received transactions, because a CLONE copies only applied transactions."""

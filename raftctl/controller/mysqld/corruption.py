@@ -73,8 +73,8 @@ class CorruptionWatch:
     def _found(self, found: Damage, session: int) -> None:
         """Record the result of a search for damage in mysqld's error log.
 
-        `session` is a counter that grows with each new connection to mysqld. Read it before the search.
-        If you read it afterwards, a mysqld that has just restarted could wrongly count as checked."""
+        `session` is the number of the connection to mysqld at the time when the search began.
+        So the result never counts for a mysqld that restarted during the search."""
         if not found.text:
             if self._clean_session != session:
                 self._clean_session = session

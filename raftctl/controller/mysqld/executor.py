@@ -46,7 +46,7 @@ _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group,
 class ActionExecutor:
     """Carries out the planner's actions on this host's mysqld. Use it in one thread only.
 
-    Some actions kill MySQL sessions; `spare()` returns the ids of the controller's sessions that must survive.
+    The constructor takes two callbacks. `spare` returns the ids of MySQL sessions that no action may kill.
     `cloning` is called just before a CLONE statement is sent."""
 
     def __init__(
@@ -233,9 +233,10 @@ class ActionExecutor:
     # --- the login for replication ---------------------------------------------------------------------
 
     def login_in_use(self, source: str) -> bool:
-        """Whether replication uses both the current password and the CA file for `source`.
+        """Whether the replication login needs no update: its password and its CA file are up to date.
 
-        Also returns True while the certificate of `source` is unknown. Thread-safe. Does no I/O."""
+        If the right CA file for `source` is not known yet, no update is possible, so return True.
+        Thread-safe. Does no I/O."""
         me, authority = self._context.members().get(self._context.me), self._authorities.name_for(source)
         if me is not None and me.role is MemberRole.DATA and rules_for(self._context.log.state.engine).is_mysql_group:
             authority = _GROUP
@@ -279,7 +280,7 @@ class Remembered:
                 self._path.write_text(self._digest)
 
     def forget(self) -> None:
-        """Forget the values and delete the file that stores their hash. Raises OSError."""
+        """Forget which replication login is in use, in memory and on disk. Raises OSError."""
         self._digest = ""
         self._path.unlink(missing_ok=True)
 

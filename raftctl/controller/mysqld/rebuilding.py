@@ -106,9 +106,9 @@ class Rebuilding:
         self._save(msgspec.structs.replace(mark, before=before, starts=0))
 
     def state(self, progress: CloneProgress | None, *, sound: bool | None) -> Copy:
-        """Return whether the last CLONE has left this mysqld with complete data.
+        """Return the state of the data that the last CLONE has left on this mysqld.
 
-        `sound`: whether InnoDB found no damage since mysqld started, None if that is unknown."""
+        `sound` is True if InnoDB has found no damage, False if it has found damage, and None if that is unknown."""
         mark = self._load()
         if mark is None:
             return Copy.NONE

@@ -55,9 +55,9 @@ COMMIT_SECONDS: Final = 2.0
 class MysqldReconciler:
     """Keeps this host's mysqld in the state that the cluster decided. Runs on the event loop.
 
-    It calls `show` to publish mysqld's certificate, and `on_change` to send a status report at once.
-    The argument `returns` must be True if this host comes back after `raftctl force-members`.
-    Its Raft log may then be empty. Without `returns`, this class would assume that the cluster is new."""
+    The constructor takes two callbacks. `show` publishes mysqld's certificate. `on_change` sends a report at once.
+    Pass `returns=True` if `raftctl force-members` has excluded this host, and the host now joins again.
+    The host's Raft log may then be empty, although the cluster is not new."""
 
     def __init__(
         self,
@@ -138,8 +138,8 @@ class MysqldReconciler:
     def may_be_writable(self) -> bool:
         """Whether mysqld may be accepting writes. True if that is unknown.
 
-        A mysqld that started read-only counts as read-only until it answers. Without this rule, a broken
-        MySQL account would make raftctl kill mysqld after every start. Then bootstrap could not repair the account."""
+        Exception: return False for a mysqld that started read-only and has never answered. The cause may be that
+        raftctl's MySQL account is broken. raftctl must not kill that mysqld, or nobody could repair the account."""
         mysql = self._memory.report.mysql
         seen = mysql.observation if mysql is not None else None
         return not self.started_read_only and (seen is None or seen.accepts_writes)

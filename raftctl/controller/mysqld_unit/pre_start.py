@@ -121,7 +121,9 @@ class PreStartCheck:
                     self._compare(ask, files, compared)
 
     def _compare(self, ask: _Ask, files: unacknowledged.ServerFiles, compared: Compared) -> None:
-        """Remove transactions that the primary lacks, unless the primary has changed."""
+        """Remove the transactions that the primary lacks from this member's binary log.
+
+        Remove nothing if the controller reports that a new change of primary has begun in the meantime."""
         if _is_damaged(self._directory, files):
             self._start("InnoDB reported damaged data, so its data will be replaced")
             return

@@ -32,9 +32,10 @@ class MayStart(msgspec.Struct, frozen=True, tag="may-start"):
 
 
 class MayCut(msgspec.Struct, frozen=True, tag="may-cut"):
-    """Asks for permission to truncate the binary log.
+    """The check before mysqld's start asks the controller: may I truncate the binary log?
 
-    The controller answers `Start` only if the primary has not changed since `epoch`. Otherwise: `Wait`."""
+    The answer `Start` means yes. The answer `Wait` means no, for example because the primary has changed.
+    `epoch` identifies the primary whose GTIDs the check has used."""
 
     epoch: int
 

@@ -121,10 +121,10 @@ class _PlannedStop:
             return False
 
     def _replicates(self) -> bool:
-        """Whether the applier runs, mysqld is down, or mysqld uses Group Replication.
+        """Whether replication has finished starting, so that mysqld can be stopped.
 
-        Wait for the applier to start before you stop mysqld. MySQL 9.7.4 can hang for minutes if replication starts
-        during the shutdown."""
+        MySQL 9.7.4 can hang for minutes if replication starts during the shutdown.
+        Also True if there is nothing to wait for: mysqld is down, or uses Group Replication."""
         if rules_for(self._config.engine).is_mysql_group:
             return True
         try:
@@ -137,8 +137,9 @@ class _PlannedStop:
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.
 
-        Do nothing if mysqld is down or a read-only replica. (The controller could make a read-only primary writable.)
-        Otherwise try to leave the MySQL group, if there is one. If mysqld does not leave, fence and kill it."""
+        A mysqld that is down or a read-only replica needs no action. A member of a MySQL group tries to leave the
+        group. Any other mysqld is fenced and killed. A primary is killed even if it is read-only now, because its
+        controller could make it writable again."""
         if (self._is_closed() and not self._is_primary) or self._leave_group():
             return None
         why = "a planned stop, and no member could take over"
@@ -152,10 +153,10 @@ class _PlannedStop:
     def _leave_group(self) -> bool:
         """Try to leave the MySQL group. Return True if mysqld has left and accepts no writes.
 
-        Leaving is better than a kill: the group notices a kill late, and a group of two loses its majority.
-        Do not leave during a change of primary, or if raftctl has recorded no other group member (`sync_set`).
-        MySQL could elect an unrecorded member, and raftctl would not notice a loss of that member's writes."""
+        Leaving is better than a kill: the group notices a kill late, and a group of two loses its majority."""
         state = self._state
+        # Stay during a change of primary, and as the only member of the sync set. Otherwise MySQL could elect a member
+        # that has just joined and is not in the sync set yet. raftctl would not notice a loss of that member's writes.
         alone = state is not None and (state.phase is not Phase.STEADY or len(state.sync_set) < 2)
         if alone or not rules_for(self._config.engine).is_mysql_group:
             return False

@@ -99,8 +99,8 @@ class FencingEscalation:
     def is_writable(self, *, if_silent: bool) -> bool:
         """Whether mysqld accepts writes now.
 
-        If mysqld does not answer, return `if_silent`: it may still serve clients over TCP. Exception: return False if
-        the connection is gone and no running mysqld process is known."""
+        A mysqld that does not answer raftctl may still serve clients. In that case, return the value of `if_silent`.
+        If mysqld is not running at all, return False."""
         try:
             self._connect()
             return not steps.is_read_only(self._open, timeout=QUERY_SECONDS)

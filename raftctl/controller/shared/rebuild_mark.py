@@ -48,7 +48,9 @@ def remove(directory: Path) -> None:
 
 
 def count_start(directory: Path) -> bool:
-    """If a CLONE is incomplete, increment the start counter and return True. Raises OSError."""
+    """Count a start of mysqld, but only if its last CLONE is incomplete.
+
+    Return True if the CLONE is incomplete. Raises OSError."""
     mark = load(directory)
     if mark is None:
         return False

@@ -61,7 +61,7 @@ def together(seconds: float, now: float) -> float:
     """Shorten a pause of `seconds` so that it ends at a multiple of ROUND_SECONDS.
 
     All timers of a cluster then fire together, which saves CPU time. A pause shorter than ROUND_SECONDS is not changed.
-    `now` is the wall-clock time minus this cluster's offset (see `set_rounds`)."""
+    `now` is the current time. Each cluster shifts it by its own offset, so that clusters do not fire together."""
     if seconds < ROUND_SECONDS:
         return seconds
     return math.floor((now + seconds) / ROUND_SECONDS + _TOLERANCE) * ROUND_SECONDS - now

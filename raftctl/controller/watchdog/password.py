@@ -65,7 +65,7 @@ class WatchdogPassword:
         document = json.loads(data)
         key = document.get("mysql_key") if isinstance(document, dict) else None
         if not isinstance(key, str):
-            raise ValueError("it has no mysql_key")
+            raise ValueError("the secrets file lacks the entry mysql_key")
         return stamp, (derive_password(Secret(key), self._user), fingerprint(data))
 
 

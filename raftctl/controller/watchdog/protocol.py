@@ -22,13 +22,12 @@ T = TypeVar("T")
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Renewal:
-    """The controller's message to the watchdog: do not fence mysqld before `sent` + `seconds`.
+    """The controller's message to the watchdog: do not fence mysqld for the next `seconds`.
 
-    `sent`: a time from `controller.shared.clock`.
-    `ttl`: the full length of a lease, the time-limited permission to accept writes.
-        The value is 0.0 in a MySQL group and before the cluster exists, because no lease is needed.
+    `sent`: the time from which `seconds` count, from `controller.shared.clock`.
+    `seconds`: the rest of the primary's lease. If mysqld is read-only, the controller sends a whole lease.
+    `ttl`: the configured length of a lease. 0.0 if no lease is needed: in a MySQL group, or before bootstrap.
     `writable`: True if mysqld might accept writes now.
-    `seconds`: the remaining lease time if `writable` is True, else the full length of a lease.
     `leaving`: True if the controller is shutting down on purpose. The watchdog must not restart it."""
 
     pid: int

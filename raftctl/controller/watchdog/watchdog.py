@@ -1,9 +1,9 @@
 """The watchdog process: stops writes to mysqld (fencing) if the controller cannot.
 
-A primary may accept writes only while it has a lease, a permission that expires (rule R7). The controller sends the
-watchdog a renewal message several times a second. If none arrives for a third of the lease time, the watchdog restarts
-the controller. When the lease expires, the watchdog fences a writable mysqld. Exception: if renewal messages still
-arrive, the watchdog first waits some seconds, so that the controller can do the fencing.
+A primary may accept writes only while it has a lease (rule R7). Several times a second, the controller tells the
+watchdog how much of the lease is left. If the controller is silent for a third of a lease, the watchdog restarts it.
+When the lease expires, the watchdog fences a writable mysqld. If the controller is still alive, the watchdog first
+waits some seconds, so that the controller can do the fencing itself.
 
 The watchdog uses only the standard library and PyMySQL. So it is small, and a hung controller cannot block it."""
 

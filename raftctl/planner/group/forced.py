@@ -43,8 +43,8 @@ def continues_by_itself(state: ClusterState, reports: Mapping[str, MemberReport]
 def founders(state: ClusterState, held: Mapping[str, GTIDSet]) -> list[str]:
     """Return the members that may bootstrap the lost MySQL group again (rule R4).
 
-    `held`: the GTIDs of each member of the last group. A member needs the union of these sets, and also
-    `state.required_gtids`. If a member lost its data, return []: that member may have been the last primary."""
+    `held` has the GTIDs of each member of the last group. A member qualifies if it has all these GTIDs, and also
+    `state.required_gtids`. Nobody qualifies if any member has lost its data, because it may have been the primary."""
     held = _without_new(state, held)
     if _emptied(state, held):
         return []

@@ -70,7 +70,7 @@ def _newest(groups: Collection[GroupView]) -> GroupView | None:
 def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
     """Return the name of the group's primary once it is writable, else "".
 
-    In multi-primary mode, prefer the switchover's target, or else the primary in the cluster state."""
+    In multi-primary mode, choose one of the primaries. Prefer the target of a switchover, or else the last choice."""
     names = [name_of(state, view, member) for member in group.members if member.is_primary]
     # Ignore a primary that is locked out: it has just returned and will leave the group again.
     primaries = [name for name in names if name not in state.locked]
@@ -207,10 +207,10 @@ def _has_just_returned(state: ClusterState, view: ClusterView) -> bool:
 
 
 def _has_all_writes(state: ClusterState, view: ClusterView, survivor: str) -> bool:
-    """Whether `survivor` is the only primary, and so has every acknowledged write on disk.
+    """Whether `survivor` is the primary of a group in single-primary mode.
 
-    Such a survivor can bootstrap a new group. That is faster than group_replication_force_members, which takes 7
-    seconds for each waiting commit."""
+    Such a primary has every acknowledged write on disk, so it can bootstrap a new group. The alternative is slower:
+    group_replication_force_members needs 7 seconds per waiting commit."""
     report = view.up(state, survivor)
     seen = report.observation if report else None
     if survivor != state.primary or seen is None or seen.group is None:
@@ -265,8 +265,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
 def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
     """Whether the failover of a two-member group is stuck and should start again.
 
-    It is stuck if, after FOUNDING_SECONDS, only the member `state.target` has not left the old group.
-    Possible cause: its mysqld hangs in CREATE USER. A mysqld that is down is not stuck: it will restart."""
+    The failover is stuck if it has waited FOUNDING_SECONDS for `state.target` to leave the old group, and waits for
+    nobody else. If the target's mysqld is down, return False, because that mysqld will restart."""
     report = view.report(state, state.target)
     runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]
@@ -274,10 +274,10 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
 
 
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
-    """Complete the promotion when the new primary has started a new MySQL group.
+    """Wait until the new primary has started a new MySQL group, then complete the promotion.
 
-    Before the group starts, the new primary must apply its backlog. This may take hours or fail.
-    If the start takes too long, another failover begins, but only when all members of the old group are up."""
+    The new primary must first apply its backlog, which can hang. So after FOUNDING_SECONDS, begin another failover.
+    Exception: keep waiting while any member of the old group is down."""
     founder = groups.get(state.primary)
     if founder is not None and founder.has_majority:
         if founder.state is GroupState.ONLINE:

@@ -221,9 +221,9 @@ def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalC
 
 
 def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
-    """Leave the group permanently, then ask the primary for its GTIDs.
+    """Leave the group permanently. Then send the primary a request, to test that the group works.
 
-    The primary answers only if the group can still commit. If it can, no acknowledged write was lost."""
+    The primary answers only if the group can still commit. So an answer proves that no acknowledged write was lost."""
     if context.proofs.stopped_epoch != state.epoch:
         return LocalPlan((LeaveGroup(),), note="has left the group")
     if context.proofs.primary_executed is None:

@@ -27,14 +27,14 @@ def group_views(state: ClusterState, view: ClusterView) -> dict[str, GroupView]:
 def silent_members(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> list[str]:
     """Return the members that must still report before a failover can restart the group.
 
-    The keys of `groups` are the members that have already reported. If `groups` is not empty, the result
-    omits members whose mysqld hangs or is running a CLONE. The failover restarts mysqld on those members.
-    It cannot wait for a CLONE, because a CLONE might never finish while the group is down."""
+    The keys of `groups` are the members that have already reported."""
 
     def is_busy(name: str) -> bool:
         report = view.report(state, name)
         return report is not None and report.mysql is not None and report.mysql.state in _KILLED
 
+    # Once somebody has reported, do not wait for a mysqld that hangs or runs a CLONE: the failover restarts it.
+    # A CLONE might never finish while the group is down.
     return [m for m in state.sync_set if m not in groups and not (groups and is_busy(m))]
 
 

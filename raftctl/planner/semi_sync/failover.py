@@ -75,26 +75,25 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas that cannot log in to the primary because of `max_connections`.
 
     This is a deadlock: commits wait for these replicas, and each waiting commit keeps its connection.
-    A failover ends the deadlock. Return [] if no automatic failover can run and the policy is `available`.
-    That policy ends the deadlock without a failover: commits stop waiting for these replicas."""
+    The caller ends the deadlock with a failover."""
     channels = {m: _channel_from(state, view, m, source=member) for m in state.sync_set if m != member}
     refused = [m for m, channel in channels.items() if channel and channel.finds_no_connection]
     lasts = min([view.waited_seconds, *(view.members[m].receiving_age for m in refused)]) >= GRACE_SECONDS
     if not state.required_acks or not lasts or len(refused) < max(state.fence_quorum(), 1):
         return []
     automatic = state.is_failover_automatic and not infeasible(state, view)
+    # The policy `available` can also end the deadlock without a failover: commits stop waiting for these replicas.
     return refused if automatic or state.settings.durability_policy == "strict" else []
 
 
 def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether the primary `member` is certainly unreachable, so no timeout is needed.
+    """Whether the primary `member` is certainly unreachable, so that a failover can start at once.
 
-    Two things must be true:
-    - The primary's controller has closed its connection to the Raft leader. A controller restart does this too.
-    - At the same time, enough replicas lost their connection to the primary. They have not reconnected.
+    A restart of its controller alone must not cause a failover. So two things must happen at the same time:
+    - The primary's controller closes its connection to the Raft leader.
+    - Enough replicas for a failover lose their connection to the primary, and do not reconnect.
 
-    Return False if the leader itself was recently frozen. A freeze of the leader's machine also closes
-    connections, even if the primary is healthy."""
+    Return False if the leader's own machine was recently frozen, because that also closes connections."""
     away = view.members[member].hung_up_seconds
     if away is None or away < HUNG_UP_SECONDS or view.listening_seconds < state.settings.silence_deadline:
         return False
@@ -182,10 +181,10 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
 def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
     """Return the reason to delay a failover, or None if the failover may start now.
 
-    If the primary's mysqld is dead, wait only when a restart is probably quicker than a failover.
-    If the primary has lost transactions, or no replica gets its heartbeats, do not wait.
-    Otherwise there are two reasons to wait. If the primary's controller is silent, wait until the primary's
-    permission to write expires. If the last failover had the same cause, wait for `failover.cooldown`."""
+    There are three possible reasons:
+    - The primary's mysqld is dead, but a restart is probably quicker than a failover.
+    - The primary's controller is silent, but mysqld still sends heartbeats and its lease has not expired.
+    - mysqld still sends heartbeats, and a recent failover had the same cause (`failover.cooldown`)."""
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
     witnesses = hearing(state, view)
@@ -312,7 +311,8 @@ def _wait_for_more(
 ) -> list[Refusal] | None:
     """Return reasons to delay the promotion briefly, or None to promote now.
 
-    Wait for more replicas to be fenced. Without them, the new primary would require fewer acknowledgements."""
+    Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
+    durability. To avoid that, wait a moment for the other replicas."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     if made.required_acks >= state.required_acks or not late or view.waited_seconds > MORE_REPORTERS_SECONDS:
         return None
@@ -339,8 +339,8 @@ def eligibility(state: ClusterState, view: ClusterView, pool: dict[str, MemberRe
 def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport], proof: Proof) -> Promote:
     """Return the command that promotes `target`, which must have every acknowledged write.
 
-    `pool` has the candidates' reports. Only candidates that are not ahead of `target` are allowed to
-    replicate and acknowledge writes. Every later primary must have the target's GTIDs."""
+    `pool` has the candidates' reports. A candidate may have extra, unacknowledged transactions that `target` lacks.
+    The command leaves such a candidate out of the new sync set."""
     certificate = pool[target].holds
     sync_set = tuple(m for m, report in pool.items() if report.holds <= certificate)
     others = ", ".join(m for m in pool if m != target)
@@ -366,11 +366,10 @@ def _caveat(state: ClusterState, proof: Proof) -> str:
 def _proofs(
     state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]
 ) -> list[tuple[Proof, dict[str, MemberReport]]]:
-    """Return the safe ways to promote a member now, each with its candidates (rule R3).
+    """Return the proofs that a promotion is safe now, each with its candidates (rule R3).
 
-    The caller uses the first way that has a suitable candidate. The first and best way is possible when
-    enough replicas have stopped receiving transactions. The replicas then have every acknowledged write, so
-    the previous primary is not needed. In the other ways, the previous primary can also be a candidate."""
+    The list is sorted, best proof first. The best proof is that enough replicas are fenced: one of them then has every
+    acknowledged write. With a weaker proof, the previous primary can be a candidate too."""
     proofs = []
     replicas = {m: r for m, r in fenced.items() if m != state.previous_primary}
     if state.required_acks > 0 and len(replicas) >= max(state.fence_quorum(), 1):
@@ -418,7 +417,9 @@ def _ineligible(
     if view.up(state, member) is None:
         return Refusal(Reason.NOT_REPORTING, f"{member} does not answer any more", member)
     if _cannot_apply(report):
-        return Refusal(Reason.APPLIER_STOPPED, f"an error stopped the applier of {member}: skip that error", member)
+        return Refusal(
+            Reason.APPLIER_STOPPED, f"an error stopped the applier of {member}: see docs/failures.md", member
+        )
     return None
 
 

@@ -90,10 +90,10 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
 
 
 def _too_many_locked_out(state: ClusterState) -> bool:
-    """Whether locked accounts leave too few replicas to acknowledge commits (policy `strict`).
+    """Whether so many replicas are locked out that commits can never finish (policy `strict`).
 
-    If so, the caller ends the waiting commits with an error. Only then is it safe to rebuild a locked replica.
-    The replica may have acknowledged a waiting commit just before the lock, and a rebuild erases its copy."""
+    The caller then ends the waiting commits with an error. It must do so before any replica is rebuilt: a rebuild could
+    erase a write that the replica has just acknowledged."""
     able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
     strict = state.settings.durability_policy == "strict"
     return strict and bool(set(state.locked) & set(state.sync_set)) and len(able) < state.source_acks
@@ -168,7 +168,7 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
 def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[Action, ...]:
     """Return the action that restores MySQL settings which somebody has changed.
 
-    `more` is extra text for the history. It describes a changed setting that the caller restores itself."""
+    `more` is extra text for the entry in `raftctl history`. It does not change what the action restores."""
     found = (*seen.changed_settings, *([more] if more else []))
     changed = tuple(setting.partition(" ")[0] for setting in seen.changed_settings)
     return (KeepSettings(found, changed=changed),) if found else ()
@@ -249,9 +249,10 @@ def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: L
 
 
 def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int:
-    """Return `state.epoch` if this member may report that it stopped writing and receiving.
+    """Return the value for `fenced_epoch` in this member's report.
 
-    Return 0 otherwise. The observation `seen` must be taken after StopReceiver or StopWriting has finished."""
+    The value is the current epoch if mysqld has stopped writing and receiving for this change of primary. Otherwise it
+    is 0. The observation `seen` must be taken after StopReceiver or StopWriting has finished."""
     if state.primary or context.proofs.stopped_epoch != state.epoch:
         return 0
     if context.incomplete or has_lost_its_data(state, me, seen):
@@ -343,9 +344,9 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
 def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
     """Whether this server was reinstalled, reset, or restored from older data.
 
-    The check looks for missing GTIDs: the cluster records which GTIDs the server must have.
-    Crash recovery causes no false alarm: it removes unacknowledged transactions, never these GTIDs (R9).
-    A rebuild deletes all data. But before that, raftctl stops counting this server's acknowledgements."""
+    The cluster records which GTIDs the server must have. The check looks whether any of them are missing.
+    Crash recovery causes no false alarm, because it removes only unacknowledged transactions (rule R9).
+    A rebuild causes none either, because the server leaves the sync set first."""
     if not state.primary and state.previous_primary == me:
         return not state.required_gtids <= seen.holds
     return state.lost_data(me, seen.holds) or _was_reset(state, seen)
@@ -354,15 +355,15 @@ def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> b
 def _was_reset(state: ClusterState, seen: MySQLObservation) -> bool:
     """Whether somebody ran `RESET BINARY LOGS AND GTIDS` on this replica.
 
-    A reset empties gtid_executed, so later transactions can leave a gap. A gap at the start means a reset.
-    A gap in the middle (`1-5:9-12`) can also come from parallel replication before raftctl was installed.
-    The applier would fill such gaps. So they mean a reset only if the applier runs but fills none of them."""
+    A reset empties gtid_executed. Later transactions then leave a gap in it, and this function looks for such a gap."""
     executed, needed = seen.gtid_executed, state.required_gtids
     if needed and not needed & executed:
         return True
     if not state.primary:  # the next primary needs everything that was received
         needed |= seen.gtid_received
     gaps = [gap for gap in (needed - executed).intervals() if executed.has(gap.uuid, gap.last + 1, gap.tag)]
+    # A gap at the start always means a reset. A gap in the middle (`1-5:9-12`) can also come from parallel replication
+    # before raftctl was installed. But a running applier would then be filling one of the gaps.
     runs = seen.channel is not None and seen.channel.applier_running
     fills = not runs or any(seen.gtid_owned.has(gap.uuid, gap.first, gap.tag) for gap in gaps)
     return any(not fills or not executed.has(gap.uuid, gap.first - 1, gap.tag) for gap in gaps)
@@ -385,9 +386,9 @@ def _points_to(state: ClusterState, me: str, channel: Channel | None) -> bool:
 def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Apply the relay log, compare GTIDs with the primary, then change the source (rule R5).
 
-    A replica that may acknowledge writes skips the comparison in two cases:
-    - The replica has no transactions beyond `state.required_gtids`. Every primary has these.
-    - The new source is the target of a switchover. Both servers got all their data from the old primary."""
+    A member of the sync set skips the comparison if it cannot be ahead of its new source. There are two such cases:
+    - The member has only transactions that every primary must have (`state.required_gtids`).
+    - In a switchover, the member and its new source both got all their data from the old primary."""
     channel, primary, source = seen.channel, state.primary, state.source_of(me)
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=f"leaves {channel.source}")

@@ -17,13 +17,15 @@ from raftctl.planner.semi_sync.local import holdings
 def lost_writes(state: ClusterState, reports: Mapping[str, MemberReport], primary: str) -> GTIDSet:
     """Return the transactions that the primary is known to have lost.
 
-    `reports` come from members whose mysqlds answer. A replica can seem ahead of the primary just because its report is
-    newer. So count a replica's extra transactions only if it reports `needs_rebuild` and the primary is read-only."""
+    There are two signs of a loss. The primary lacks GTIDs that the Raft log requires. Or a replica has transactions
+    that this primary wrote but no longer has. `reports` come from members whose mysqlds answer."""
     seen = reports[primary].observation if primary in reports else None
     if seen is None:
         return GTIDSet()
     lost = state.required_gtids - seen.holds
     for member, report in reports.items():
+        # A newer report alone can make a replica seem ahead. But not if the replica itself has compared its GTIDs
+        # (`needs_rebuild`), and the primary is read-only.
         if member in state.sync_set and member != primary and report.needs_rebuild and not seen.writable:
             lost |= report.on_disk.restrict(seen.server_uuid) - holdings(seen)
     return lost

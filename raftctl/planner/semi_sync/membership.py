@@ -42,7 +42,9 @@ def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refu
 
 
 def held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
-    """Return a refusal for each replica that should stop acknowledging, but that writes need."""
+    """Return a refusal for each replica that should leave the sync set but must stay for now.
+
+    Without such a replica, too few others could acknowledge writes."""
     going = (m for m in state.sync_set if is_to_go(state, m) and m not in (state.primary, *state.locked))
     return [
         _would_lose_durability(state, m, state.required_acks)

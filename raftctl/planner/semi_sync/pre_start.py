@@ -1,9 +1,10 @@
 """Decide whether mysqld may start now (rule R9 in ARCHITECTURE.md).
 
 Crash recovery commits everything in the binary log, even transactions that the current primary lacks.
-Only a CLONE could then remove them. So a member first compares its binary log with the primary's GTIDs.
-A replica that is allowed to acknowledge writes is never ahead of the primary. It starts at once, because
-a failover may need to know its GTIDs."""
+Only a CLONE could then remove them. So before the start, a member removes such transactions from its binary log.
+
+Exception: a replica in the sync set starts at once. It is never ahead of the primary, and a failover may need to
+know its GTIDs."""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
     """Return the replicas that can switch to `target` before the old primary stops writes.
 
     These replicas can acknowledge the target's first write at once. The old primary keeps enough replicas for its own
-    commits. A failover stays safe, because a replica keeps its transactions when its source changes (rules R3, R6)."""
+    commits. If it crashes now, no write is lost: a replica keeps its transactions when its source changes (R3, R6)."""
     others = [m for m in state.sync_set if m not in (state.primary, target, *state.locked)]
     receiving = [m for m in others if receives(state, view.up(state, m))]
     fit = [m for m in receiving if unfit(state, view, m) is None]  # a lagging replica would have to catch up first

@@ -1,13 +1,13 @@
 """Change the sync set: the primary and the replicas that may acknowledge writes (rule R6).
 
-Removing a replica has two steps. `Lockout` makes the primary lock the replica's account and disconnect it.
-`ShrinkSyncSet` follows when enough other replicas (`required_acks`) have all that the primary had at that time.
+Removing a replica has two steps. First, `Lockout` makes the primary lock the replica's account and disconnect it.
+Second, `ShrinkSyncSet` removes the replica, as soon as enough other replicas have every write from before the lock.
 
 Adding has two steps too. `Admit` unlocks the account: the replica replicates, but does not acknowledge. `GrowSyncSet`
 follows when the replica has nearly caught up. Adding is always safe: it removes no copy of an acknowledged write.
 
-With the policy `available`, `ShrinkSyncSet` also lowers `required_acks`, and `ChangeAcks` raises it again later. While
-`required_acks` is 0, only the primary is known to hold everything, so no other member is promoted."""
+With `durability_policy: available`, commits wait for fewer replicas while some are missing. If commits wait for no
+replica at all, only the primary is known to have every write. No other member is then promoted."""
 
 from __future__ import annotations
 
@@ -105,8 +105,7 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
 def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Guess whether a replica still acknowledges writes, although it seems to be down.
 
-    True if writes need this replica, the primary reports enough connected replicas, and no commit hangs.
-    The reported number alone is not reliable: it can include a replica that lost power 16 minutes ago."""
+    The evidence is indirect: commits still finish, although the other replicas are too few to acknowledge them."""
     primary = view.members.get(state.primary)
     source = _observation(primary.report if primary else None)
     before = _observation(primary.earlier if primary else None)
@@ -114,6 +113,7 @@ def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> boo
         return False
     if set(state.locked) & set(state.sync_set):
         return False  # a locked-out member must leave the sync set, and this member's silence would block that
+    # `clients` alone is not reliable: MySQL may count a dead replica as connected for 16 minutes.
     waits = before is not None and bool(source.gtid_owned & before.gtid_owned)
     return source.semi_sync.clients >= state.source_acks and not waits
 
@@ -138,11 +138,11 @@ def members_to_rebuild(state: ClusterState, view: ClusterView) -> list[str]:
 def _is_gone(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether commits are blocked and `member` has been down for GONE_SECONDS or more.
 
-    The delay leaves time for a reboot. An unreachable member may still be replicating.
-    So commits count as blocked only if the primary reports that it does not have enough connected replicas.
-    That report can be late: MySQL may list a dead replica as connected for 16 minutes."""
+    The delay leaves time for a reboot."""
     seen, source = view.members.get(member), _observation(view.report(state, state.primary))
     away = min(seen.receiving_age if seen else float("inf"), view.listening_seconds)
+    # Ask the primary, because a member that the leader cannot reach may still be replicating.
+    # The answer can be late: MySQL may count a dead replica as connected for 16 minutes.
     waits = source is not None and source.semi_sync.clients < state.source_acks
     return waits and view.up(state, member) is None and away >= GONE_SECONDS
 
@@ -196,11 +196,11 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
 def _leave_short(
     state: ClusterState, report: MemberReport, leavers: tuple[str, ...], *, helped: list[str]
 ) -> ShrinkSyncSet | None:
-    """Stop relying on `leavers`, even though writes must then wait (policy `strict`).
+    """Remove `leavers` from the sync set, even though writes must then wait (policy `strict`).
 
-    The accounts of `leavers` are locked, and too few other replicas remain to acknowledge a new write.
-    So the primary's gtid_executed has all acknowledged writes. Every later primary must have these GTIDs.
-    Return None while a commit runs: we cannot tell whether it is acknowledged or could still be lost in a crash."""
+    The caller has already locked the accounts of `leavers`, so no new write can be acknowledged. The primary's GTID set
+    is therefore final. The command records that set, and every later primary must have it.
+    Return None while a commit is in progress, because its outcome is not known yet."""
     source = _observation(report)
     if source is None or report.source_acks != state.source_acks or source.gtid_owned:
         return None
@@ -218,7 +218,8 @@ def _leave_short(
 def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list[str]:
     """Return the `members` that have caught up with the primary.
 
-    They have on disk everything that the primary wrote before it applied the current replication settings."""
+    The reference point is the primary's last account lock or change of the acknowledgement count. A member has caught
+    up if it has all transactions up to that point on disk."""
     seen = view.members[state.primary]
     source = _observation(seen.first or seen.report)
     if source is None:

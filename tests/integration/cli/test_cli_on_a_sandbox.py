@@ -180,7 +180,7 @@ def test_logs_go_on_with_what_comes(cluster: Stage):
         assert process.stdout.readline()
         cluster.sandbox.kill(replica, Target.CONTROLLER)
         cluster.sandbox.start(replica, Target.CONTROLLER)
-        assert any("state confirmed" in line for line in process.stdout)
+        assert any("caught up with the leader" in line for line in process.stdout)
         deadline.cancel()
         process.kill()
     cluster.wait_healthy()

@@ -117,5 +117,5 @@ def test_root_ignores_an_inventory_that_another_user_can_change(here, monkeypatc
     assert "-i inventory.yaml" in capsys.readouterr().err
     assert clusters.known_cluster(Options(inventory=Path("inventory.yaml"))).name == "billing"
     monkeypatch.setattr(clusters, "UNIT", here / "none")  # as on the operator's machine
-    with pytest.raises(UsageError, match="may describe another cluster"):  # not stock, which nobody asked for
+    with pytest.raises(UsageError, match="another user could have changed it"):  # not stock, which nobody asked for
         clusters.known_cluster(Options())

@@ -202,7 +202,7 @@ def test_a_full_disk_under_the_output_is_said_plainly(orders, raftctl):
     assert done.returncode == 1
     assert done.stderr.splitlines() == [
         "error: cannot write the output: No space left on device",
-        "hint: free some space there, then run the command again",
+        "hint: free some disk space, then run the command again",
     ]
 
 
