@@ -3,8 +3,7 @@
 Anybody can connect, but a flood must not delay Raft's heartbeats. So each port has these limits:
 
 - At most `PLACES` connections are open. To make room, the listener closes an old connection of the busiest host in the
-  busiest subnet. A host that has shown a certificate is protected: up to `PLACES_RESERVED` of its connections do not
-  make it count as busy.
+  busiest subnet. Hosts that have shown a certificate are protected: each may keep `PLACES_RESERVED` connections.
 - The listener sees a new connection only when the client sends data. So silent clients cost no CPU time.
 - TLS handshakes start one at a time, PACE_SECONDS apart. Subnets and hosts take turns.
 - The listener closes a connection if its handshake takes longer than OPEN_SECONDS.

@@ -208,18 +208,16 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     """Refuse if a lost member has come back since `plan` was made. Its new writes could be lost.
 
     The caller must stop the surviving controllers first. Otherwise they could renew the old primary's lease.
-
-    The old primary may also have come back only briefly, and committed writes. To detect this with semi-sync, the
-    function stops the receiver threads of the surviving replicas. It then checks that the new primary has every write
-    that these replicas have acknowledged. Raises RefusedError, MySQLError."""
+    With semi-sync, this function also stops replication on the surviving replicas. Raises RefusedError, MySQLError."""
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
     if refusals := judge_again(rules, cluster.members(), _ask_all(cluster, secrets), plan):
         raise _came_back("; ".join(refusal.text for refusal in refusals), refusals[0].reason)
     if rules.is_mysql_group:
         return  # the survivors' mysqlds are killed next
     left = GTIDSet()
-    # mysqld acknowledges writes even without a controller. The new primary may keep receiving: it applies everything
-    # that it has acknowledged before it accepts writes.
+    # The old primary may have been back for a moment, and a replica acknowledges writes even without its controller.
+    # So check that the new primary has everything that the replicas have received. The new primary may keep receiving:
+    # it applies everything that it has acknowledged before it accepts writes.
     for name in plan.replicas:
         with log_in(own_endpoint(cluster.host(name), secrets)) as conn:
             stop_receiving(conn, spare=(), timeout=CALL_SECONDS)
@@ -297,10 +295,10 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
 
 
 def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: int) -> tuple[str, int]:
-    """Return the surviving member with the newest Raft log, and the new incarnation.
+    """Choose the survivor with the newest Raft log. Raises HostError if all logs are empty.
 
-    An incarnation is the serial number of a run of `force-members`. The argument `incarnation` proposes that number.
-    The result is higher if an interrupted run has already used the number. Raises HostError if all logs are empty."""
+    Return the survivor's name, and a serial number for this run of `force-members`. Normally, that number is
+    `incarnation`. If an interrupted run has already used `incarnation`, return a higher number."""
     logs = {name: end for name, end in ends.items() if end.last_index}
     if not logs:
         raise HostError(f"the Raft logs of {', '.join(ends)} are empty: the cluster cannot continue from them")

@@ -92,7 +92,7 @@ def initialize(
 ) -> None:
     """Commit the first Raft log entry, which names the primary and its GTIDs.
 
-    Makes the primary read-only first. Its controller makes it writable again later. `endpoint` is raftctl's account on
+    Makes the primary read-only first. Its controller makes it writable again later. `endpoint` says how to connect to
     the primary. Raises NoQuorumError or RefusedError. After RefusedError, the read-only settings are as before."""
     with log_in(endpoint) as conn:
         was_writable = not conn.scalar("SELECT @@GLOBAL.super_read_only")

@@ -13,7 +13,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster import group, membership, semi_sync
-from raftctl.cluster.durability import can_be_followed
+from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEntry, MemberRole, Pause, Phase
 
@@ -88,7 +88,7 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
         return Rejection.INVALID_MEMBER
     if membership.share_a_name_or_address(command.members):
         return Rejection.ADDRESS_IN_USE
-    if not can_be_followed(command.settings, data):
+    if not are_valid_settings(command.settings, data):
         return Rejection.INVALID_SETTINGS
     if command.primary not in data or command.primary not in command.sync_set or not set(command.sync_set) <= data:
         return Rejection.INVALID_SET
@@ -146,7 +146,7 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
     fixed = ("election_timeout", "heartbeat_interval", "group_name")
     if any(getattr(command.settings, name) != getattr(state.settings, name) for name in fixed):
         return Rejection.INVALID_SETTINGS
-    if not can_be_followed(command.settings, state.lasting_data_members):
+    if not are_valid_settings(command.settings, state.lasting_data_members):
         return Rejection.INVALID_SETTINGS
     after = replace(
         state,

@@ -137,7 +137,7 @@ class ShrinkSyncSet(Decision, frozen=True, kw_only=True, tag="shrink-sync-set"):
     The replication accounts of `members` must already be locked.
     Normally, `required_acks` other replicas must have every write that `members` may have acknowledged.
 
-    Too few replicas may remain for that. What happens then depends on the setting `durability_policy`:
+    If the cluster does not have so many other replicas, the setting `durability_policy` decides:
     - With `available`, this command may lower `required_acks`.
     - With `strict`, commits wait until there are enough replicas again. The field `required_gtids` must then hold the
       primary's GTID set. From then on, only a member with these transactions can become the primary."""

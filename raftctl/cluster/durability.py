@@ -41,8 +41,8 @@ def describe(settings: Settings, data_members: Collection[str]) -> str:
     return f"each write waits for {replicas}; if too few are left, writes {fewer}"
 
 
-def can_be_followed(settings: Settings, data_members: Collection[str]) -> bool:
-    """Whether the settings are valid and there are enough data members for `durability`.
+def are_valid_settings(settings: Settings, data_members: Collection[str]) -> bool:
+    """Whether the settings are valid for a cluster with these data members.
 
     Invalid settings must never enter the cluster state: every leader would fail on them, permanently."""
     if settings.durability_policy not in ("strict", "available"):

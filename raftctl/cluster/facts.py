@@ -86,9 +86,9 @@ class MemberReport(msgspec.Struct, frozen=True):
     `holds`: the GTIDs that this member has executed or received, read *after* it was fenced.
     `locked` (primary only): the members whose replication accounts are locked. They cannot acknowledge writes.
     `source_acks` (primary only): how many acknowledgements each new commit waits for, None if that is not certain.
-        Older commits may have waited for fewer. This report lists their GTIDs in `mysql.observation`.
-    `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
-        If mysqld left the group in another way, the group may have continued without it.
+        A commit is new if it happens after the observation in this report.
+    `killed` (Group Replication): mysqld was still in the group when the controller killed it in this failover.
+        False does not prove anything: mysqld may have left earlier, and the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
     `hears_primary`: this controller receives reports from the primary's controller."""
 

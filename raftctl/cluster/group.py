@@ -5,8 +5,8 @@ If all members have left the group, the log also decides which member bootstraps
 
 `state.sync_set` lists the members of the last working group. Any of them may hold committed writes.
 `state.locked` lists the members that must stay out of the group. raftctl locks their MySQL accounts.
-Without the lock, such a member could connect to the servers of a new group. It would wrongly believe that its old
-group has a majority again, and would acknowledge writes that no other member has.
+The lock prevents a fault in MySQL. A member of an old group that reaches a new group mistakes the new group for its
+own. It then acknowledges writes that no other member has.
 
 A group created without raftctl may use `communication_stack=XCOM`, which ignores account locks.
 Its members still cannot reach a new group: new groups always use the `MYSQL` stack, on other ports."""

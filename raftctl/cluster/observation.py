@@ -133,10 +133,9 @@ class MySQLObservation(msgspec.Struct, frozen=True):
 
     @property
     def accepts_writes(self) -> bool:
-        """Whether clients can write: read_only and offline_mode are both OFF.
-
-        super_read_only = ON does not stop writes while read_only is OFF. mysqld can start in this state after
-        `SET PERSIST read_only = OFF`. It also passes through this state while it becomes read-only."""
+        """Whether clients can write: read_only and offline_mode are both OFF."""
+        # Ignore super_read_only. It can show ON while read_only is OFF, and clients can then write. This happens while
+        # mysqld becomes read-only, and after a start with `SET PERSIST read_only = OFF`.
         return not (self.read_only or self.offline_mode)
 
     @property

@@ -1,8 +1,8 @@
 """Apply the commands that change the primary or the semi-sync configuration.
 
-A new primary must have every acknowledged write (rule R6). Each such write is listed in
-`state.required_gtids`, or is stored on at least `required_acks` replicas. Example: if a write is on
-2 of 4 replicas, then any 3 replicas include one that has it (`ClusterState.fence_quorum`)."""
+A new primary must have every acknowledged write (rule R6). Each such write is listed in `state.required_gtids`, or is
+stored on at least `required_acks` replicas. So a failover finds every write if it asks enough replicas.
+For example, if each write is on 2 of 4 replicas, the failover must ask 3 replicas."""
 
 from __future__ import annotations
 

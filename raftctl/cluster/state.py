@@ -241,10 +241,10 @@ class ClusterState(msgspec.Struct, frozen=True):
     def fence_quorum(self) -> int:
         """Return the number of replicas that a failover must cut off from the old primary.
 
-        Without these replicas, the old primary cannot get enough acknowledgements (rule R3).
-        With `durability: async`, commits need no acknowledgement, so no number is safe.
-        The result is then a majority of the data members, or 1 if there is only one replica."""
+        Without these replicas, the old primary cannot get enough acknowledgements (rule R3)."""
         if self.is_async:
+            # Commits need no acknowledgement, so no number can stop the old primary: only its lease does.
+            # To lose few writes, ask for a majority of the data members, or for the only replica.
             data = len(self.lasting_data_members)
             return min(data // 2 + 1, max(data - 1, 1))
         return len(self.sync_set) - self.required_acks

@@ -407,10 +407,10 @@ def _pause(state: ClusterState | None) -> PauseInfo | None:
 def failures_tolerated(state: ClusterState | None, rows: tuple[MemberRow, ...], quorum: Quorum) -> int:
     """Return how many more members can fail without stopping writes forever.
 
-    Any member may fail, including the primary. After the failures, three conditions must hold:
-    - A majority of the voters is reachable.
-    - There is a primary. With the durability policy `strict`, it needs `required_acks` replicas that acknowledge.
-    - If the primary fails, enough replicas are left to block its commits (`fence_quorum`, rule R3)."""
+    Any member may fail, including the primary. Enough members must remain for three things:
+    - A majority of the voters.
+    - The acknowledgements that each commit needs, if the durability policy is `strict`.
+    - A safe failover (rule R3)."""
     if state is None or not quorum.ok:
         return 0
     primary = next((row.mysql for row in rows if row.name == state.primary), None)

@@ -1,7 +1,7 @@
 """The Raft log in memory: which entries are durable, committed and applied.
 
-A new entry is first only in memory. It is *staged* when the caller gets it to write it to disk, and *durable* when the
-caller reports that the write is done. Each write has a number, its ticket. Only durable, committed entries are applied.
+The caller writes the entries to disk. An entry is *staged* while the caller writes it, and *durable* when the write is
+done. Each write has a number, its ticket. Only durable, committed entries are applied.
 
 The log starts after the last snapshot. A snapshot from the leader replaces the whole log at once, but is applied only
 when it is durable. Appending and truncating entries can change who votes: the newest configuration is in force."""
@@ -116,7 +116,7 @@ class RaftLog:
         self._limit_durable(first - 1)
 
     def _limit_durable(self, last: int) -> None:
-        """Limit the indexes that track disk writes to `last`. Later entries are no longer durable."""
+        """Mark all entries after index `last` as not yet written to disk."""
         self.durable_index = min(self.durable_index, last)
         self._staged_index = min(self._staged_index, last)
         self._in_flight = deque((ticket, min(claim, last)) for ticket, claim in self._in_flight)
@@ -167,7 +167,8 @@ class RaftLog:
     def stage(self, ticket: int) -> tuple[Snapshot | None, tuple[Entry, ...]]:
         """Return the snapshot and entries to save next. `ticket` identifies this disk write.
 
-        The snapshot replaces the log on disk. The entries overwrite the log on disk, starting at their first index."""
+        If there is a snapshot, the caller saves it first and drops the old log. The caller then writes the entries, and
+        overwrites any old entries from the same index on."""
         snapshot, self._unstaged_snapshot = self._unstaged_snapshot, None
         if snapshot is not None:
             self._staged_index = self.start_index

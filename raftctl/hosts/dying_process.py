@@ -33,6 +33,7 @@ def watch_threads(pid: int) -> list[int]:
     descriptors = []
     with contextlib.suppress(OSError):
         # The list is sorted oldest first. Skip the main thread: Linux reports its end only after all other threads.
+        # The last thread ends late, because it frees the memory. Of two threads, at least one is not the last.
         for thread in list(Path(f"/proc/{pid}/task").iterdir())[1:3]:
             descriptors.append(os.pidfd_open(int(thread.name), _PIDFD_THREAD))  # noqa: PERF401 (keeps partial results)
     return descriptors

@@ -57,9 +57,9 @@ class Unseen:
         self._newest = max((line.at for line in shown), default=None)
 
     def of(self, lines: Sequence[LogLine]) -> list[LogLine]:
-        """Return the lines that the previous read did not contain.
+        """Return the new lines: those that were not in the previous call.
 
-        Skip lines that are older than the newest line given to the constructor."""
+        Lines from before the start of the watch are never new."""
         left = Counter(self._seen)
         new = []
         for line in lines:

@@ -28,9 +28,9 @@ _LOCK_WAIT_S = 1
 
 
 def is_read_only(conn: Connection, *, timeout: float) -> bool:
-    """Whether read-only mode is in force.
+    """Whether both read_only and super_read_only are ON.
 
-    Check read_only too, because super_read_only shows ON even while its SET GLOBAL statement is blocked."""
+    super_read_only alone is not enough: it already shows ON while its SET GLOBAL statement is still blocked."""
     return bool(conn.scalar("SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only", timeout=timeout))
 
 

@@ -114,8 +114,6 @@ class GroupAccount:
 def read_view(conn: Connection, *, timeout: float | None = None) -> GroupView:
     """Read the server's view of its group, even if the group is blocked or starting.
 
-    After a complete outage, the member's transactions are `gtid_received` plus `gtid_executed`.
-
     While a server leaves its group, MySQL briefly lists that server as the only member. But the real group continues
     without it. So this function returns a view without members in that case."""
     own = conn.query(_OWN, timeout=timeout)[0]
@@ -219,12 +217,11 @@ def use_account(conn: Connection, account: GroupAccount, *, timeout: float) -> N
 def found(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
     """Bootstrap a new group with this server as its only member.
 
-    This server must have executed or received every transaction of every member.
-
-    Some members might still be in the old group. Their replication accounts must be locked on this server, and on
-    each server that joins later. Otherwise the old primary could reconnect and acknowledge writes again.
-
-    Even a failed call may have bootstrapped the group. So do not bootstrap another server while this mysqld runs."""
+    The caller must make sure of three things:
+    - This server has executed or received every transaction of every member.
+    - Members that might still run in an earlier group cannot log in to this server, or to any server that joins later.
+      Otherwise MySQL could mix up the two groups and lose writes.
+    - No other server is bootstrapped while this mysqld runs. This also holds if the call fails."""
     if _must_start(conn, timeout=timeout):
         with _bootstrapping(conn, timeout=timeout):
             _start(conn, account, timeout=timeout)

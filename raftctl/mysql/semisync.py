@@ -38,8 +38,8 @@ FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_sourc
 def become_source(conn: Connection, required_acks: int, *, spare: Collection[int], timeout: float) -> None:
     """Make every commit wait for `required_acks` replicas (at least 1). Raises NotVerified.
 
-    The Raft log must never promise more acknowledgements than the primary waits for (rule R6). So the caller records
-    a lower number before this call, and a higher number only after it.
+    The Raft log must never promise more acknowledgements than the primary waits for (rule R6).
+    To lower the number, change the Raft log first. To raise the number, call this function first.
     This may kill old sessions of raftctl, except the thread ids in `spare`."""
     assert required_acks >= 1, required_acks
     state = conn.query(_SOURCE_STATE, timeout=timeout)[0]

@@ -111,11 +111,10 @@ class LockAccounts(Action, frozen=True):
 class KeepAccounts(Action, frozen=True):
     """Create the members' replication accounts and drop those of former members.
 
-    Every server has the accounts, because any server may become primary. `member_list`: the version of the list of
-    members (ClusterState.accounts). `members`: names and uids of the members with a mysqld."""
+    Every server has the accounts, because any server may become primary."""
 
-    member_list: int
-    members: tuple[tuple[str, str], ...]
+    member_list: int  # the version of the list of members (ClusterState.accounts)
+    members: tuple[tuple[str, str], ...]  # the name and uid of each member that has a mysqld
     locked: tuple[str, ...] = ()  # the accounts of these members are locked from the start (rule R6)
 
 
@@ -179,9 +178,10 @@ class JoinGroup(GroupAction, frozen=True):
 
 
 class LeaveGroup(GroupAction, frozen=True):
-    """Leave the group and prove that no earlier attempt to join is still running.
+    """Leave the group, and make sure that no earlier START GROUP_REPLICATION is still running.
 
-    `kill`: leave by killing mysqld, which then restarts. STOP GROUP_REPLICATION takes 30 s if the majority is lost."""
+    With `kill`, kill mysqld instead, so that it restarts. This is faster if the group has lost its majority, because
+    STOP GROUP_REPLICATION then takes 30 s."""
 
     kill: bool = False
 

@@ -62,10 +62,9 @@ class ProbeResult(msgspec.Struct, frozen=True):
 class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     """What the controller knows besides the result of probing mysqld.
 
-    `confirmed` is True if this controller has caught up with the leader. The caller reads it before the probe, so that
-    the probe is never older than the state. The classes LocalContext and MySQLFacts explain the other fields."""
+    The classes LocalContext and MySQLFacts explain most fields."""
 
-    confirmed: bool
+    confirmed: bool  # the controller has caught up with the leader. Read it before the probe, like the cluster state
     lease_valid: bool = False
     incomplete: bool = False
     unverified: bool = False
@@ -84,10 +83,10 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Memory:
-    """What a controller remembers about its mysqld. Times are monotonic seconds.
+    """What a controller remembers about its mysqld. From this, it plans the next actions.
 
-    `report` is the latest report for the other members.
-    Tests can pass faulty decision functions to the constructor (`rules`), to check that the fault is noticed."""
+    `report` is the latest report for the other members. Times are monotonic seconds.
+    Only tests pass `rules` to the constructor, to replace the planning logic."""
 
     def __init__(
         self,

@@ -36,24 +36,16 @@ Answer = GTIDSet | tuple[str, ...] | None
 class Proofs(msgspec.Struct, frozen=True):
     """What the controller's own actions have verified about mysqld. None means unknown.
 
-    An epoch is a number that grows with each change of primary.
-    `session`: identifies the connection to mysqld. All these facts are valid only for that connection.
-    `stopped_epoch`: the epoch in which StopReceiver, StopWriting or LeaveGroup last succeeded.
-    `receiver_epoch`: the epoch in which the receiver thread was last started. It is 0 after each AskPrimary.
-    `locked`: the members whose replication accounts are locked on this server.
-    `source_acks`: how many acknowledgements a commit waits for.
-    `accounts`: the version of the member list for which this server has all replication accounts.
-    `primary_executed`: the GTIDs that the primary has sent in answer to AskPrimary. None after joining a MySQL group.
-    `asked_epoch`: the epoch of that answer."""
+    An epoch is a number that grows with each change of primary."""
 
-    session: int = 0
-    stopped_epoch: int = 0
-    receiver_epoch: int = 0
-    locked: tuple[str, ...] | None = None
-    source_acks: int | None = None
-    accounts: int | None = None
-    asked_epoch: int = 0
-    primary_executed: GTIDSet | None = None
+    session: int = 0  # identifies the connection to mysqld. All these facts are valid only for that connection
+    stopped_epoch: int = 0  # the epoch in which StopReceiver, StopWriting or LeaveGroup last succeeded
+    receiver_epoch: int = 0  # the epoch in which the receiver thread was started, 0 if not since the last AskPrimary
+    locked: tuple[str, ...] | None = None  # the members whose replication accounts are locked on this server
+    source_acks: int | None = None  # how many acknowledgements a commit waits for
+    accounts: int | None = None  # the replication accounts match this version of the member list
+    asked_epoch: int = 0  # the epoch in which AskPrimary last succeeded
+    primary_executed: GTIDSet | None = None  # the GTIDs that AskPrimary returned; None after joining a MySQL group
 
     def in_session(self, session: int) -> Proofs:
         """Return `self` if `session` is the same connection to mysqld, else empty proofs."""

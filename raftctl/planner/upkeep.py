@@ -71,7 +71,7 @@ def replace_primary(
 ) -> BeginSwitchover | list[Refusal]:
     """Begin a switchover to replace an unhealthy primary, or return why it cannot begin.
 
-    `then`: extra text for the message that recommends `raftctl switchover`.
+    If automatic failover is off, the refusal tells the operator to switch over by hand. `then` is added to that advice.
     `pause`: seconds to wait after the last state change, because each failed switchover interrupts clients."""
     name = state.primary
     if state.paused is not None:

@@ -85,9 +85,10 @@ class _Forwarded(msgspec.Struct, frozen=True):
 
 
 class Reads:
-    """Tracks reads that wait for a *read index*: the commit index, confirmed by the leader.
+    """Tracks requests to read the newest cluster state.
 
-    Followers forward their requests to the leader. The leader's `Raft` object (the *core*) answers them."""
+    Each request waits until the leader says how much of the log is committed. Raft calls this the *read index*.
+    A follower forwards its requests to the leader."""
 
     def __init__(self, send: Callable[[str, PeerMessage], bool]) -> None:
         self._send = send

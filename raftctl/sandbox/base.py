@@ -205,7 +205,7 @@ class AnySandbox(abc.ABC):
     # --- helpers ----------------------------------------------------------------------------------
 
     def _unit(self, host: MemberHost, target: Target) -> Unit:
-        """Return the unit that a fault affects.
+        """Return the service that runs the process `target` on `host`.
 
         Raises UsageError for the mysqld of a witness, and HostError if the host is down or frozen."""
         if target is Target.MYSQLD and self.layout.member(host.name).witness:

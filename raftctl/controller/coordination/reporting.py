@@ -25,8 +25,10 @@ logger = logging.getLogger(__name__)
 class Reporter:
     """Sends this member's reports to the leader, and if necessary to all members.
 
-    `report(seq)` creates the report with the number `seq`. `extended(is_new)` is called when this member gets a lease;
-    `is_new` means that it had no valid one. `missed()` is called repeatedly while the primary's reports are overdue."""
+    It uses three callbacks:
+    - `report(seq)` creates the report with the number `seq`.
+    - `extended(is_new)` is called when this member gets a lease. `is_new` means that it had no valid lease before.
+    - `missed()` is called repeatedly while this member waits in vain for a report from the primary's controller."""
 
     me: str
     raft: RaftNode

@@ -73,8 +73,8 @@ class CorruptionWatch:
     def _found(self, found: Damage, session: int) -> None:
         """Record the result of a search for damage in mysqld's error log.
 
-        `session` is the number of the connection to mysqld at the time when the search began.
-        So the result never counts for a mysqld that restarted during the search."""
+        `session` is a counter that changes when mysqld restarts. Pass its value from before the search.
+        The result "no damage" is valid only until the counter changes."""
         if not found.text:
             if self._clean_session != session:
                 self._clean_session = session

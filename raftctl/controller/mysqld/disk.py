@@ -2,8 +2,9 @@
 
 A disk is stalled if a test write hangs and the device completes no other write either. A hanging test write alone is
 not enough: the disk may only be busy, for example with a backup. Linux counts the completed writes of each block device
-(https://docs.kernel.org/block/stat.html). An fsync would delay mysqld's commits. So the test write uses no fsync while
-other processes write.
+(https://docs.kernel.org/block/stat.html).
+
+While other processes write, the test write runs without fsync, so that it does not delay mysqld's commits.
 
 A full disk is treated as stalled, because commits wait for free space without a time limit
 (https://dev.mysql.com/doc/refman/8.4/en/full-disk.html).

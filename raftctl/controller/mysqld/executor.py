@@ -233,9 +233,9 @@ class ActionExecutor:
     # --- the login for replication ---------------------------------------------------------------------
 
     def login_in_use(self, source: str) -> bool:
-        """Whether the replication login needs no update: its password and its CA file are up to date.
+        """Whether replication already uses the current password and the current CA file.
 
-        If the right CA file for `source` is not known yet, no update is possible, so return True.
+        Exception: if the right CA file for `source` is not known yet, return True, so that the caller changes nothing.
         Thread-safe. Does no I/O."""
         me, authority = self._context.members().get(self._context.me), self._authorities.name_for(source)
         if me is not None and me.role is MemberRole.DATA and rules_for(self._context.log.state.engine).is_mysql_group:

@@ -87,11 +87,11 @@ class Rebuilder:
             self.ended(failure)
 
     async def _save_lost(self, donor: str, epoch: int) -> None:
-        """Save the transactions that the CLONE will delete because `donor` does not have them.
+        """Before a CLONE from `donor`, save the transactions that only this member has to a file.
 
-        Raises MySQLError if the donor has lost data or has unapplied transactions: this member might have the
-        only full copy. Raises MySQLError if saving fails and acknowledged writes could be lost. The operator
-        can accept that loss with `raftctl member rebuild`."""
+        Raises MySQLError in two cases, so that the CLONE does not start:
+        - The donor lacks transactions that the cluster must keep, or has not applied them yet.
+        - Saving fails, and acknowledged writes could be lost. `raftctl member rebuild` accepts that loss."""
         loop, history, me = asyncio.get_running_loop(), self.context.history, self.context.me
         executed = await loop.run_in_executor(self.acting, self.executor.executed)
         held = await self.context.held_by(donor, for_clone=True)  # ask the donor last: it continues to write

@@ -32,10 +32,10 @@ class MayStart(msgspec.Struct, frozen=True, tag="may-start"):
 
 
 class MayCut(msgspec.Struct, frozen=True, tag="may-cut"):
-    """The check before mysqld's start asks the controller: may I truncate the binary log?
+    """A request to the controller for permission to truncate the binary log.
 
-    The answer `Start` means yes. The answer `Wait` means no, for example because the primary has changed.
-    `epoch` identifies the primary whose GTIDs the check has used."""
+    The controller grants it by answering `Start`. It refuses with `Wait`, for example if the primary has changed.
+    `epoch` says which primary the sender knows."""
 
     epoch: int
 

@@ -48,9 +48,11 @@ class _StartAttempt:
 class PreStartServer:
     """Tells mysqld's pre-start check whether mysqld may start, or why mysqld must wait.
 
-    `current()` returns the cluster state after a majority has confirmed it, or raises TimeoutError.
-    `held_by(member)` returns its GTID set, or raises MySQLError. `note(reason)` records why mysqld waits
-    ("" if it does not). `starts(read_only)` is called for each request to start mysqld."""
+    It uses four callbacks:
+    - `current` returns the cluster state after a majority has confirmed it, or raises TimeoutError.
+    - `held_by` returns the GTID set of a member, or raises MySQLError.
+    - `note` records why mysqld waits ("" if it does not).
+    - `starts` tells the controller that mysqld wants to start, and whether mysqld will be read-only."""
 
     me: str
     current: Callable[[float], Awaitable[ClusterState]]

@@ -140,6 +140,7 @@ class _PlannedStop:
         A mysqld that is down or a read-only replica needs no action. A member of a MySQL group tries to leave the
         group. Any other mysqld is fenced and killed. A primary is killed even if it is read-only now, because its
         controller could make it writable again."""
+        # A primary is killed even if it is read-only now, because its controller could make it writable again.
         if (self._is_closed() and not self._is_primary) or self._leave_group():
             return None
         why = "a planned stop, and no member could take over"

@@ -18,8 +18,9 @@ FILE: Final = "rebuilding"
 class Mark(msgspec.Struct, frozen=True):
     """The record of an incomplete CLONE from `donor`.
 
-    `before`: the start time of the previous CLONE ("" if there was none). None until the new CLONE is sent.
-    `starts`: how often mysqld has started since the new CLONE was sent. More than one means that it failed."""
+    `before`: the last CLONE start time that MySQL showed before this CLONE began, "" if MySQL showed none.
+        The value is None as long as this CLONE has not begun.
+    `starts`: how often mysqld has started since this CLONE began. More than one start means that the CLONE failed."""
 
     donor: str
     before: str | None = None

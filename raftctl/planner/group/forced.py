@@ -43,7 +43,7 @@ def continues_by_itself(state: ClusterState, reports: Mapping[str, MemberReport]
 def founders(state: ClusterState, held: Mapping[str, GTIDSet]) -> list[str]:
     """Return the members that may bootstrap the lost MySQL group again (rule R4).
 
-    `held` has the GTIDs of each member of the last group. A member qualifies if it has all these GTIDs, and also
+    `held` maps each member of that group to its GTIDs. A member qualifies if it has the union of these sets, and also
     `state.required_gtids`. Nobody qualifies if any member has lost its data, because it may have been the primary."""
     held = _without_new(state, held)
     if _emptied(state, held):

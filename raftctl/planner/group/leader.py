@@ -70,7 +70,7 @@ def _newest(groups: Collection[GroupView]) -> GroupView | None:
 def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
     """Return the name of the group's primary once it is writable, else "".
 
-    In multi-primary mode, choose one of the primaries. Prefer the target of a switchover, or else the last choice."""
+    In multi-primary mode, choose one primary. Prefer the target of a switchover, or else the one chosen before."""
     names = [name_of(state, view, member) for member in group.members if member.is_primary]
     # Ignore a primary that is locked out: it has just returned and will leave the group again.
     primaries = [name for name in names if name not in state.locked]
@@ -122,10 +122,10 @@ def _maintain(state: ClusterState, view: ClusterView, group: GroupView) -> Verdi
 
 
 def _lock_out_lost(state: ClusterState, view: ClusterView, group: GroupView) -> Lockout | None:
-    """Return a command to lock the replication account of a failed member.
+    """Return a command to lock the replication account of a failed member that MySQL has expelled.
 
-    MySQL must already have removed the member from the group. The lock helps if the whole group fails
-    later: the failover then does not have to wait for this member."""
+    With a locked account, the member cannot rejoin, so it cannot get any newer writes. If the whole group fails later,
+    the failover therefore does not have to wait for this member."""
     inside = {name_of(state, view, member) for member in group.members}
     if "" in inside:  # an adopted group may list a member under another address: wait for that member's report
         return None
@@ -265,8 +265,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
 def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
     """Whether the failover of a two-member group is stuck and should start again.
 
-    The failover is stuck if it has waited FOUNDING_SECONDS for `state.target` to leave the old group, and waits for
-    nobody else. If the target's mysqld is down, return False, because that mysqld will restart."""
+    In a failover, each member must leave the old group. The failover is stuck if `state.target` takes too long for
+    this, and the other member has already left. Exception: if the target's mysqld is down, wait for its restart."""
     report = view.report(state, state.target)
     runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]

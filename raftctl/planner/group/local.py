@@ -221,11 +221,10 @@ def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalC
 
 
 def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
-    """Leave the group permanently. Then send the primary a request, to test that the group works.
-
-    The primary answers only if the group can still commit. So an answer proves that no acknowledged write was lost."""
+    """Leave the group permanently. Then check that the remaining group can still commit."""
     if context.proofs.stopped_epoch != state.epoch:
         return LocalPlan((LeaveGroup(),), note="has left the group")
+    # The primary answers only if the group can commit. A group that still works has lost no acknowledged write.
     if context.proofs.primary_executed is None:
         return LocalPlan((AskPrimary(state.primary),), note=f"compares its transactions with {state.primary}")
     return LocalPlan(note="has left the group permanently")

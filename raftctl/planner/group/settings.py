@@ -55,7 +55,7 @@ def wrong_settings(
     """Return the group settings that are wrong on this server, with their right values.
 
     With `disk_stalled`, the right `member_weight` is 0, so that MySQL avoids electing a member that cannot write.
-    Pass False for a primary: its weight does not matter, and changing it could delay a necessary kill of mysqld."""
+    Pass False for a primary. A primary with a stalled disk must be killed, and a SET statement could delay that."""
     wanted = online_settings(state, me)
     if disk_stalled:
         wanted["member_weight"] = "0"

@@ -133,7 +133,7 @@ def _fell_silent(state: ClusterState, view: ClusterView, member: str) -> Diagnos
 
 
 def _is_deaf(channel: Channel, shortest: float, longest: float) -> bool:
-    """Whether a replica has heard nothing from its source for `shortest` to `longest` seconds.
+    """Whether a replica last heard its source between `shortest` and `longest` seconds ago.
 
     A replica that is still connecting does not count, because its source may just have restarted."""
     heard, lost = channel.heard_seconds, channel.receiver is ReceiverState.ON or channel.cannot_connect
@@ -146,9 +146,9 @@ def _speaks(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 
 def _lost_since(channel: Channel, age: float, away: float) -> bool:
-    """Whether a replica recently lost its source and cannot reconnect.
+    """Whether a replica lost its source when the source's controller disconnected, and cannot reconnect.
 
-    `away`: seconds since the source's controller disconnected. `age`: seconds since the replica's report."""
+    The replica's report is `age` seconds old. The controller disconnected `away` seconds ago."""
     heard = channel.heard_seconds
     return channel.cannot_connect and heard is not None and heard + age < away + TOGETHER_SECONDS
 
@@ -368,8 +368,10 @@ def _proofs(
 ) -> list[tuple[Proof, dict[str, MemberReport]]]:
     """Return the proofs that a promotion is safe now, each with its candidates (rule R3).
 
-    The list is sorted, best proof first. The best proof is that enough replicas are fenced: one of them then has every
-    acknowledged write. With a weaker proof, the previous primary can be a candidate too."""
+    There are three proofs, in the order of preference:
+    1. Enough replicas are fenced. One of them then has every acknowledged write.
+    2. The previous primary is fenced, and has reported its transactions.
+    3. With `durability: async`, a majority is fenced and the previous primary's lease has expired."""
     proofs = []
     replicas = {m: r for m, r in fenced.items() if m != state.previous_primary}
     if state.required_acks > 0 and len(replicas) >= max(state.fence_quorum(), 1):

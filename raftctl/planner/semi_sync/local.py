@@ -81,6 +81,7 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
         return msgspec.structs.replace(closing, actions=closing.actions + _opening(state, seen, context))
     if seen.donates and context.commits_stalled and seen.semi_sync.clients < state.source_acks:
         return LocalPlan((Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
+    # End the waiting commits before a locked replica is rebuilt: it may have acknowledged one just before the lock.
     if context.commits_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
         return LocalPlan((Fence("too few replicas are allowed to acknowledge the waiting commits"),))
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
@@ -90,10 +91,9 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
 
 
 def _too_many_locked_out(state: ClusterState) -> bool:
-    """Whether so many replicas are locked out that commits can never finish (policy `strict`).
+    """Whether too few replicas can acknowledge commits, because raftctl has locked their accounts.
 
-    The caller then ends the waiting commits with an error. It must do so before any replica is rebuilt: a rebuild could
-    erase a write that the replica has just acknowledged."""
+    True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas."""
     able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
     strict = state.settings.durability_policy == "strict"
     return strict and bool(set(state.locked) & set(state.sync_set)) and len(able) < state.source_acks
@@ -111,12 +111,11 @@ def _may_open(state: ClusterState, seen: MySQLObservation) -> bool:
 
 
 def _end_replication(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
-    """Plan how the new primary stops its receiver thread and applies its relay log.
+    """Plan how the new primary ends replication before its first write (rule R4).
 
-    Both steps must finish before the first write (rule R4). Return None if nothing is left to do.
-    The caller may append actions: they run only after the relay log is applied.
-    After a switchover, the plan does not stop the receiver, because that is slow. This is safe: the
-    previous primary is read-only and has no commit in progress."""
+    After a failover, it stops its receiver thread and applies its relay log. After a switchover, it only applies the
+    relay log. That is faster, and safe because the previous primary is read-only and has no commit in progress.
+    Return None if nothing is left to do. Actions that the caller appends run only after the relay log is applied."""
     channel = seen.channel
     left = (seen.gtid_received - seen.gtid_executed).count()
     ended = channel is None or channel.receiver is ReceiverState.OFF or _source_is_quiet(state, channel)
@@ -215,10 +214,10 @@ def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: L
 
 
 def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
-    """Commit an empty transaction if commits wait although enough replicas are connected.
+    """Unblock writes that still wait for acknowledgements, although enough replicas are connected.
 
-    MySQL can ignore a new replica's acknowledgements for up to a second, which delays writes after a
-    failover. The empty transaction makes another replica send an acknowledgement, and that ends the delay."""
+    After a replica connects, MySQL can overlook its acknowledgements for up to a second.
+    An empty transaction ends this delay, because it triggers new acknowledgements."""
     able = seen.writable and seen.semi_sync.clients >= state.source_acks
     return (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
 
@@ -249,10 +248,10 @@ def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: L
 
 
 def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int:
-    """Return the value for `fenced_epoch` in this member's report.
+    """Return the number of the current change of primary if this member is fenced, else 0.
 
-    The value is the current epoch if mysqld has stopped writing and receiving for this change of primary. Otherwise it
-    is 0. The observation `seen` must be taken after StopReceiver or StopWriting has finished."""
+    A replica is fenced when it has stopped receiving. The old primary is fenced when it has stopped writing.
+    The caller must observe mysqld (`seen`) after that stop, not before."""
     if state.primary or context.proofs.stopped_epoch != state.epoch:
         return 0
     if context.incomplete or has_lost_its_data(state, me, seen):

@@ -172,9 +172,10 @@ def _unlocked_replicas(state: ClusterState, *, without: str = "") -> list[str]:
 
 
 def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSet | None:
-    """Remove all replicas with locked accounts from `state.sync_set`, in one step.
+    """Remove `member` from the sync set, together with all other replicas that are locked out.
 
-    Return None until enough other replicas hold every transaction that the locked ones may have acknowledged."""
+    A replica is locked out if its replication account on the primary is locked, so that it cannot acknowledge.
+    Return None until enough other replicas hold every transaction that these replicas may have acknowledged."""
     if member not in state.sync_set:
         return None
     leavers = tuple(m for m in state.sync_set if m in state.locked)
@@ -216,11 +217,9 @@ def _leave_short(
 
 
 def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list[str]:
-    """Return the `members` that have caught up with the primary.
-
-    The reference point is the primary's last account lock or change of the acknowledgement count. A member has caught
-    up if it has all transactions up to that point on disk."""
+    """Return the `members` that have caught up with the primary, and have its transactions on disk."""
     seen = view.members[state.primary]
+    # Only the transactions from before the primary's last account lock, or its last new `source_acks`, matter.
     source = _observation(seen.first or seen.report)
     if source is None:
         return []
