@@ -55,7 +55,9 @@ def opened(path: Path, *, owner: int | None, write: bool = False) -> Iterator[in
 
 
 def read(path: Path, *, owner: int | None, limit: int) -> bytes:
-    """Read the file. Raises OSError if it is a link, has the wrong owner or exceeds `limit` bytes."""
+    """Read a regular file of the user `owner` (None: any user).
+
+    Raises OSError for anything else, such as a symbolic link, and for a file of more than `limit` bytes."""
     with opened(path, owner=owner) as descriptor, open(descriptor, "rb", closefd=False) as file:
         data = file.read(limit + 1)
     if len(data) > limit:

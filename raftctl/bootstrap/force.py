@@ -205,10 +205,12 @@ def force(
 
 
 def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
-    """Refuse if a lost member has come back since `plan` was made. Its new writes could be lost.
+    """Refuse if a lost member is back since `plan` was made. Its new writes could be lost.
 
     The caller must stop the surviving controllers first. Otherwise they could renew the old primary's lease.
-    With semi-sync, this function also stops replication on the surviving replicas. Raises RefusedError, MySQLError."""
+    Lost members that come back could renew it too, but only if they are a majority.
+    With semi-sync, this function also stops the receiver threads of the surviving replicas.
+    Raises RefusedError, MySQLError."""
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
     if refusals := judge_again(rules, cluster.members(), _ask_all(cluster, secrets), plan):
         raise _came_back("; ".join(refusal.text for refusal in refusals), refusals[0].reason)
@@ -298,7 +300,7 @@ def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: in
     """Choose the survivor with the newest Raft log. Raises HostError if all logs are empty.
 
     Return the survivor's name, and a serial number for this run of `force-members`. Normally, that number is
-    `incarnation`. If an interrupted run has already used `incarnation`, return a higher number."""
+    `incarnation`. It is higher if a member with an empty log has already reached it, but the chosen one has not."""
     logs = {name: end for name, end in ends.items() if end.last_index}
     if not logs:
         raise HostError(f"the Raft logs of {', '.join(ends)} are empty: the cluster cannot continue from them")

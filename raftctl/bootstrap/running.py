@@ -114,7 +114,7 @@ def _has_worked(host: InventoryHost) -> bool:
 
 
 def check_passwords(cluster: ClusterInventory, facts: Mapping[str, HostFacts], ours: Secrets) -> None:
-    """Refuse if the MySQL passwords on this machine differ from the passwords on the hosts.
+    """Refuse if at least half of the hosts have other MySQL passwords than this machine.
 
     Otherwise bootstrap could install outdated passwords again. Raises RefusedError."""
     secrets = {name: found.secrets for name, found in facts.items() if found.secrets is not None}

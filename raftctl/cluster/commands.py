@@ -164,7 +164,7 @@ class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
     """Change how many replicas must acknowledge each commit (rule R6).
 
     `source_acks` is the setting for the primary: each new commit waits for this many replicas.
-    `required_acks` is a guarantee: at least this many replicas have every acknowledged write. A failover needs this.
+    `required_acks` is for a failover: it expects each acknowledged write on this many replicas, or in `required_gtids`.
     One command may lower both numbers. Raising them takes two commands. The first one raises `source_acks`.
     The second one raises `required_acks`, after the primary uses the new setting and enough replicas have caught up."""
 
@@ -177,7 +177,8 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     """Continue with the remaining members (`survivors`) after the majority is lost for ever.
 
     An operator writes this command into the log of one stopped survivor. That survivor becomes the only voter.
-    The other survivors are the `learners`: they start with an empty log. `target` becomes the primary (rule R10)."""
+    All other members, even the lost ones, are the `learners`: they start with an empty log.
+    `target` becomes the primary (rule R10)."""
 
     incarnation: int  # increases with each ForceMembers
     survivors: tuple[str, ...]
@@ -205,7 +206,7 @@ class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
 
 
 class CompleteJoin(Decision, frozen=True, kw_only=True, tag="complete-join"):
-    """Finish adding a member. From now on, it counts when raftctl computes a majority of replicas."""
+    """Finish adding a member. From now on, it counts for the number of acknowledgements."""
 
     member: str
 

@@ -84,10 +84,10 @@ class MemberReport(msgspec.Struct, frozen=True):
     `fenced_epoch`: the epoch in which this member was fenced, or 0 if it is not fenced (rule R3).
         A fenced replica receives nothing more. A fenced old primary is read-only and has no commit in progress.
     `holds`: the GTIDs that this member has executed or received, read *after* it was fenced.
-    `locked` (primary only): the members whose replication accounts are locked. They cannot acknowledge writes.
+    `locked` (primary only): the members that cannot acknowledge: the primary has locked and disconnected them.
     `source_acks` (primary only): how many acknowledgements each new commit waits for, None if that is not certain.
         A commit is new if it happens after the observation in this report.
-    `killed` (Group Replication): mysqld was still in the group when the controller killed it in this failover.
+    `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
         False does not prove anything: mysqld may have left earlier, and the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
     `hears_primary`: this controller receives reports from the primary's controller."""

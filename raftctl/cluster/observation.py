@@ -150,8 +150,8 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     def is_quiet(self) -> bool:
         """Whether mysqld reports that it is read-only and that no commit is in progress.
 
-        This is no proof that writes have ended: MySQL reports read-only too early, while SET GLOBAL still waits.
-        For a proof, the action StopWriting must also have succeeded."""
+        More commits can still follow: an abandoned session of the controller may yet enable writes.
+        For a proof that writes have ended, the action StopWriting must also have succeeded."""
         return self.is_read_only and self.semi_sync.wait_sessions == 0 and not self.gtid_owned
 
     @property

@@ -28,8 +28,7 @@ def is_dying(pid: int) -> bool:
 def watch_threads(pid: int) -> list[int]:
     """Return file descriptors that signal a process's death early. The caller closes them.
 
-    Each descriptor watches one thread, and becomes readable when that thread ends. The last thread ends late, because
-    it must free the memory. So the function watches two threads. Before Linux 6.9, the list is empty."""
+    Each descriptor becomes readable when one thread of the process ends. Before Linux 6.9, the list is empty."""
     descriptors = []
     with contextlib.suppress(OSError):
         # The list is sorted oldest first. Skip the main thread: Linux reports its end only after all other threads.

@@ -59,7 +59,7 @@ class Unseen:
     def of(self, lines: Sequence[LogLine]) -> list[LogLine]:
         """Return the new lines: those that were not in the previous call.
 
-        Lines from before the start of the watch are never new."""
+        The constructor gets the lines that were shown first. Lines older than the last of those are never new."""
         left = Counter(self._seen)
         new = []
         for line in lines:

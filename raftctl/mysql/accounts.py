@@ -151,7 +151,8 @@ def admit(conn: Connection, *members: str) -> None:
 def _alter(conn: Connection, users: Collection[str], what: str, *, timeout: float | None = None) -> None:
     """Run one ALTER USER for all `users`: separate statements would each wait for the disk.
 
-    Accounts that do not exist are skipped. That is safe, because nobody can log in with them."""
+    Accounts that do not exist are skipped. That is safe, because nobody can log in with them.
+    If such an account must be locked, `keep_accounts` can later create it as a locked account."""
     accounts = ", ".join(["%s@'%%'"] * len(users))
     conn.execute(f"ALTER USER IF EXISTS {accounts} {what}", tuple(users), timeout=timeout)
 

@@ -163,10 +163,10 @@ def never_wait(conn: Connection) -> None:
 
 
 def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, str] = _NONE, *, timeout: float) -> None:
-    """Set the variables of the Group Replication plugin. `online` contains additional variables.
+    """Set the variables of the Group Replication plugin before the plugin starts.
 
-    Variables that already have the wanted value are not set again. So the call also works if the group runs,
-    although MySQL then refuses to set some of them."""
+    `online` contains additional variables, which may also change in a running group.
+    Variables that already have the wanted value are skipped: MySQL refuses to set some in a running group."""
     # With XCOM, leave ssl_mode unchanged: it must be the same on all members.
     mode = {"ssl_mode": "VERIFY_CA"} if settings.communication_stack == "MYSQL" else {}
     wanted: dict[str, Any] = asdict(settings) | {
@@ -221,7 +221,7 @@ def found(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
     - This server has executed or received every transaction of every member.
     - Members that might still run in an earlier group cannot log in to this server, or to any server that joins later.
       Otherwise MySQL could mix up the two groups and lose writes.
-    - No other server is bootstrapped while this mysqld runs. This also holds if the call fails."""
+    - No other server is bootstrapped until this mysqld exits. Even a failed call may have bootstrapped the group."""
     if _must_start(conn, timeout=timeout):
         with _bootstrapping(conn, timeout=timeout):
             _start(conn, account, timeout=timeout)

@@ -1,4 +1,4 @@
-"""Start, stop and redirect the replication of one server. See rules R3 and R5 in ARCHITECTURE.md.
+"""Start, stop and redirect the replication of one server (rules R3 and R5).
 
 Each function verifies its result before it returns. Each statement and each wait may take `timeout` seconds."""
 
@@ -126,7 +126,7 @@ def wait_applied(conn: Connection, gtids: GTIDSet, *, timeout: float) -> bool:
 
 
 def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
-    """Stop the receiver thread, and change the replication source. Does not start the receiver again.
+    """Stop the receiver thread and change the source. The receiver stays stopped.
 
     All received transactions must already be applied, because CHANGE REPLICATION SOURCE may discard them (rule R5).
     Otherwise this raises NotApplied. To save time, the applier keeps running if only the address or account changes.

@@ -87,7 +87,7 @@ def _has_fallen_back(state: Row) -> bool:
 def _end_fallback(conn: Connection, *, timeout: float) -> None:
     """Switch semi-sync on again after MySQL has fallen back to asynchronous replication.
 
-    As a side effect, the acknowledgement count is left so high that no commit can finish. The caller must lower it."""
+    For this, it makes commits wait for an impossible number of replicas. The caller must then set the real number."""
     # With this count, MySQL cannot return to semi-sync by itself between the check and the SET below.
     _set_up_source(conn, UNREACHABLE_ACKS, timeout=timeout)
     if _has_fallen_back(conn.query(_SOURCE_STATE, timeout=timeout)[0]):

@@ -70,7 +70,7 @@ class ForgetSource(Action, frozen=True):
 
 
 class AskPrimary(Action, frozen=True):
-    """Read the primary's transactions, to find those that only this member has.
+    """Read the primary's GTID set. A replica uses it to look for its own extra transactions.
 
     It reads gtid_owned before gtid_executed: a commit that waits for an acknowledgement is only in gtid_owned."""
 

@@ -188,7 +188,7 @@ def judge_again(
 ) -> list[ForceRefusal]:
     """Return a refusal for each excluded member that has come back since `plan` was made.
 
-    `probes` must be fresh, direct checks of the hosts."""
+    The caller must probe the excluded hosts again, directly. The surviving controllers cannot help: they are stopped."""
     silent = [m for m in plan.excluded if m in members and m not in plan.fence]
     return list(_excluded_that_answer(rules, members, probes, plan.survivors, silent, may_fence=False))
 
@@ -212,7 +212,7 @@ def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | Non
 
 
 def _has_rival(state: ClusterState, probes: Mapping[str, SurvivorProbe], excluded: Iterable[str]) -> bool:
-    """Whether one of the `excluded` members belongs to a second cluster, made by `force-members`.
+    """Whether an `excluded` member belongs to a second cluster, made by `force-members`.
 
     Both clusters may accept writes. The operator must be allowed to end this, even if this cluster has a majority."""
     others = [found.facts.state for m in excluded if (found := probes.get(m)) and found.facts]

@@ -27,7 +27,7 @@ class Lease:
         self._until = started
 
     def asked(self, seq: int, now: float) -> None:
-        """Remember when request number `seq` was sent. If the leader grants it, the lease starts then."""
+        """Remember when report number `seq` was sent. A lease in its answer counts from then."""
         self._sent[seq] = now
         while len(self._sent) > _REMEMBERED:
             self._sent.popitem(last=False)

@@ -148,7 +148,7 @@ class Memory:
         return plan
 
     def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
-        """Return the action that stops a local mysqld which does not answer, or () to keep waiting.
+        """Return the action that stops an unresponsive local mysqld, or () to keep waiting.
 
         With semi-sync, the action fences mysqld. With Group Replication, it kills mysqld, which then restarts."""
         hangs = known.unanswered_seconds >= HANGING_SECONDS

@@ -33,7 +33,7 @@ class Verdict(msgspec.Struct, frozen=True):
 class LocalContext(msgspec.Struct, frozen=True):
     """What the controller knows besides the cluster state and the observation.
 
-    `confirmed`: since its last start, this controller has caught up with the current Raft leader.
+    `confirmed`: since its last start, this controller has caught up once with a Raft leader that had a majority.
     `lease_valid`: this member has the leader's time-limited permission to accept writes (rule R7).
     `proofs`: facts about this mysqld that the controller has already verified, such as which accounts are locked.
     `commits_stalled`: the same commits have been waiting for a while, for replicas or for the MySQL group.
@@ -41,7 +41,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     `replica_connected`: another replica that can acknowledge has connected while commits were waiting.
     `held_up`: either the last action timed out waiting for a lock, or the applier has work but makes no progress.
     `retry_applier`: the applier stopped with an error, and it is time to start it again.
-    `stays_closed`: MySQL has failed to make the group's new primary writable, although it has applied everything.
+    `stays_closed`: the primary of a MySQL group stays read-only, although it has nothing left to apply.
     `just_opened`: mysqld became writable a moment ago, so the first write is expected soon.
     `was_super_read_only`: super_read_only was ON in the previous observation.
     `may_join`: it is time for the next attempt to join a MySQL group.

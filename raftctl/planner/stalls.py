@@ -92,8 +92,8 @@ def slow_group() -> NoProgress:
 def stalled_group() -> NoProgress:
     """Detect a group primary that looks healthy, but cannot commit an empty test transaction.
 
-    One cause is a stalled disk. Another is a MySQL fault: commits can wait for ever if a member dies while it joins
-    a group of one."""
+    One cause is a stalled disk. Another is a MySQL fault: a joining member counts for the majority before it is
+    visible as a member. If it dies in that moment, and the primary was alone, commits wait for ever."""
     return NoProgress(lambda seen: seen.group is not None and seen.group.waiting_probes > 0, STALLED_GROUP_SECONDS)
 
 

@@ -89,7 +89,7 @@ class KnownMembers:
 
     @property
     def members(self) -> dict[str, Member]:
-        """The newest list of members that this controller knows. It may be newer than the Raft log."""
+        """The newest known list of members. It may be newer than this controller's Raft log."""
         state = self._log.state
         return state.members if state.members and state.member_changes >= self.newest.number else self.newest.members
 

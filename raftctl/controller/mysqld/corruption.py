@@ -73,8 +73,8 @@ class CorruptionWatch:
     def _found(self, found: Damage, session: int) -> None:
         """Record the result of a search for damage in mysqld's error log.
 
-        `session` is a counter that changes when mysqld restarts. Pass its value from before the search.
-        The result "no damage" is valid only until the counter changes."""
+        `session` is a counter that grows with each reconnect to mysqld. Pass its value from before the search.
+        With a later value, a mysqld that has just restarted could wrongly count as checked."""
         if not found.text:
             if self._clean_session != session:
                 self._clean_session = session

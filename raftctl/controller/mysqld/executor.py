@@ -280,7 +280,7 @@ class Remembered:
                 self._path.write_text(self._digest)
 
     def forget(self) -> None:
-        """Forget which replication login is in use, in memory and on disk. Raises OSError."""
+        """Forget what was recorded, both in memory and in the file. Raises OSError."""
         self._digest = ""
         self._path.unlink(missing_ok=True)
 

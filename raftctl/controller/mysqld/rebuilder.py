@@ -90,7 +90,7 @@ class Rebuilder:
         """Before a CLONE from `donor`, save the transactions that only this member has to a file.
 
         Raises MySQLError in two cases, so that the CLONE does not start:
-        - The donor lacks transactions that the cluster must keep, or has not applied them yet.
+        - The donor lacks transactions that the cluster must keep, or has not applied all that it received.
         - Saving fails, and acknowledged writes could be lost. `raftctl member rebuild` accepts that loss."""
         loop, history, me = asyncio.get_running_loop(), self.context.history, self.context.me
         executed = await loop.run_in_executor(self.acting, self.executor.executed)

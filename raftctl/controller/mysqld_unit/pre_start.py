@@ -121,7 +121,7 @@ class PreStartCheck:
                     self._compare(ask, files, compared)
 
     def _compare(self, ask: _Ask, files: unacknowledged.ServerFiles, compared: Compared) -> None:
-        """Compare this member's binary log with the primary's GTIDs, and remove any extra transactions.
+        """Try to truncate the binary log, so that it has no transaction that the primary lacks.
 
         Remove nothing if the controller reports that a new change of primary has begun in the meantime."""
         if _is_damaged(self._directory, files):

@@ -137,9 +137,8 @@ class _PlannedStop:
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.
 
-        A mysqld that is down or a read-only replica needs no action. A member of a MySQL group tries to leave the
-        group. Any other mysqld is fenced and killed. A primary is killed even if it is read-only now, because its
-        controller could make it writable again."""
+        Do nothing if mysqld is down. Also do nothing for a read-only replica. With Group Replication, try to
+        leave the group. In all other cases, or if leaving fails, fence and kill mysqld."""
         # A primary is killed even if it is read-only now, because its controller could make it writable again.
         if (self._is_closed() and not self._is_primary) or self._leave_group():
             return None

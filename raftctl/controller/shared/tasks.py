@@ -58,10 +58,9 @@ def _together(seconds: float) -> float:
 
 
 def together(seconds: float, now: float) -> float:
-    """Shorten a pause of `seconds` so that it ends at a multiple of ROUND_SECONDS.
+    """Shorten a pause of `seconds` from `now`, so that it ends at a multiple of ROUND_SECONDS.
 
-    All timers of a cluster then fire together, which saves CPU time. A pause shorter than ROUND_SECONDS is not changed.
-    `now` is the current time. Each cluster shifts it by its own offset, so that clusters do not fire together."""
+    All timers of a cluster then fire together, which saves CPU time. A pause below ROUND_SECONDS is not changed."""
     if seconds < ROUND_SECONDS:
         return seconds
     return math.floor((now + seconds) / ROUND_SECONDS + _TOLERANCE) * ROUND_SECONDS - now

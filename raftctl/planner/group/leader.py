@@ -122,10 +122,10 @@ def _maintain(state: ClusterState, view: ClusterView, group: GroupView) -> Verdi
 
 
 def _lock_out_lost(state: ClusterState, view: ClusterView, group: GroupView) -> Lockout | None:
-    """Return a command to lock the replication account of a failed member that MySQL has expelled.
+    """Return a command to lock the replication account of a failed member.
 
-    With a locked account, the member cannot rejoin, so it cannot get any newer writes. If the whole group fails later,
-    the failover therefore does not have to wait for this member."""
+    MySQL must already have removed the member from the group. The lock keeps the member out of any new group.
+    So if the whole group fails later, the failover does not have to wait for this member."""
     inside = {name_of(state, view, member) for member in group.members}
     if "" in inside:  # an adopted group may list a member under another address: wait for that member's report
         return None
@@ -270,6 +270,7 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
     report = view.report(state, state.target)
     runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]
+    # The target's mysqld may hang for ever, for example in CREATE USER.
     return runs and waits_for == [state.target] and view.waited_seconds > FOUNDING_SECONDS
 
 

@@ -87,7 +87,7 @@ def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
 
 
 def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether the primary `member` is certainly unreachable, so that a failover can start at once.
+    """Whether the primary `member` is certainly unreachable, so a failover need not wait.
 
     A restart of its controller alone must not cause a failover. So two things must happen at the same time:
     - The primary's controller closes its connection to the Raft leader.
@@ -146,8 +146,9 @@ def _speaks(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 
 def _lost_since(channel: Channel, age: float, away: float) -> bool:
-    """Whether a replica lost its source when the source's controller disconnected, and cannot reconnect.
+    """Whether a replica lost its source and cannot reconnect.
 
+    Only a loss at about the time when the source's controller disconnected, or later, counts.
     The replica's report is `age` seconds old. The controller disconnected `away` seconds ago."""
     heard = channel.heard_seconds
     return channel.cannot_connect and heard is not None and heard + age < away + TOGETHER_SECONDS

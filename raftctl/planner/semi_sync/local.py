@@ -81,7 +81,8 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
         return msgspec.structs.replace(closing, actions=closing.actions + _opening(state, seen, context))
     if seen.donates and context.commits_stalled and seen.semi_sync.clients < state.source_acks:
         return LocalPlan((Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
-    # End the waiting commits before a locked replica is rebuilt: it may have acknowledged one just before the lock.
+    # End the waiting commits before a locked replica is rebuilt. It may have acknowledged one just before the lock,
+    # and the rebuild would erase its copy.
     if context.commits_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
         return LocalPlan((Fence("too few replicas are allowed to acknowledge the waiting commits"),))
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
@@ -91,7 +92,7 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
 
 
 def _too_many_locked_out(state: ClusterState) -> bool:
-    """Whether too few replicas can acknowledge commits, because raftctl has locked their accounts.
+    """Whether too few replicas can acknowledge commits, because some accounts are locked.
 
     True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas."""
     able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
@@ -214,7 +215,7 @@ def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: L
 
 
 def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
-    """Unblock writes that still wait for acknowledgements, although enough replicas are connected.
+    """Unblock writes that still wait, although enough replicas are connected.
 
     After a replica connects, MySQL can overlook its acknowledgements for up to a second.
     An empty transaction ends this delay, because it triggers new acknowledgements."""

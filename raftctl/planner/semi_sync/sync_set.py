@@ -105,7 +105,8 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
 def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Guess whether a replica still acknowledges writes, although it seems to be down.
 
-    The evidence is indirect: commits still finish, although the other replicas are too few to acknowledge them."""
+    The evidence is indirect. The other replicas are too few to acknowledge a commit.
+    Yet the primary reports enough connected replicas, and no commit hangs."""
     primary = view.members.get(state.primary)
     source = _observation(primary.report if primary else None)
     before = _observation(primary.earlier if primary else None)
@@ -199,9 +200,10 @@ def _leave_short(
 ) -> ShrinkSyncSet | None:
     """Remove `leavers` from the sync set, even though writes must then wait (policy `strict`).
 
-    The caller has already locked the accounts of `leavers`, so no new write can be acknowledged. The primary's GTID set
-    is therefore final. The command records that set, and every later primary must have it.
-    Return None while a commit is in progress, because its outcome is not known yet."""
+    The caller has checked that the accounts of `leavers` are locked, and that too few other replicas remain.
+    So no new write can be acknowledged, and the primary's gtid_executed has every acknowledged write.
+    The command records that set, and every later primary must have it.
+    Return None while a commit is in progress: it may be acknowledged, or a crash may still undo it."""
     source = _observation(report)
     if source is None or report.source_acks != state.source_acks or source.gtid_owned:
         return None
@@ -217,7 +219,7 @@ def _leave_short(
 
 
 def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list[str]:
-    """Return the `members` that have caught up with the primary, and have its transactions on disk."""
+    """Return the `members` that have caught up and have the primary's transactions on disk."""
     seen = view.members[state.primary]
     # Only the transactions from before the primary's last account lock, or its last new `source_acks`, matter.
     source = _observation(seen.first or seen.report)
