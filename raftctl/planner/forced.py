@@ -188,7 +188,7 @@ def judge_again(
 ) -> list[ForceRefusal]:
     """Return a refusal for each excluded member that has come back since `plan` was made.
 
-    The caller must probe the excluded hosts again, directly. The surviving controllers cannot help: they are stopped."""
+    The caller must probe the excluded hosts again, directly. The surviving controllers are stopped and cannot help."""
     silent = [m for m in plan.excluded if m in members and m not in plan.fence]
     return list(_excluded_that_answer(rules, members, probes, plan.survivors, silent, may_fence=False))
 
