@@ -69,7 +69,7 @@ def test_a_person_chooses_between_diverged_data(stage: Stage) -> None:
     for member in (kept, other):
         write_errant(stage, member)
     done = stage.raftctl("force-members", kept, other, "--to", kept, "--confirm", "sandbox")
-    assert (done.returncode, f"1 transactions of {other} that {kept} lacks" in done.stderr) == (0, True), done
+    assert (done.returncode, f"{other} has 1 transactions that {kept} lacks" in done.stderr) == (0, True), done
     stage.sandbox.start(lost, Target.HOST)
     after = stage.wait(lambda s: s.health == "ok" and s.quorum.voters == 3, "healthy, with three votes", timeout=150)
     assert after.primary == kept
