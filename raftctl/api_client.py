@@ -300,7 +300,7 @@ def decode(body: bytes, kind: type[T]) -> T:
     try:
         return from_json(body, kind)
     except msgspec.MsgspecError as error:
-        raise CallError(f"cannot read the answer: {error}", sent=True) from None
+        raise CallError(f"cannot read the answer ({error}). The raftctl versions may differ", sent=True) from None
 
 
 def split_address(address: str) -> tuple[str, int]:
@@ -359,9 +359,9 @@ def _reason(error: Exception, timeout: float) -> str:
         if reason.endswith(_BAD_CERTIFICATE_ALERT):
             return "it rejected this machine's certificate: one of the two clocks is wrong"
         if reason.endswith(_UNKNOWN_CA_ALERT):
-            return "it does not know the CA of this machine: copy .raftctl from where you last ran `raftctl rotate`"
+            return "it does not know the CA of this machine. Copy .raftctl from where you last ran `raftctl rotate`"
         if isinstance(error, ssl.SSLEOFError):  # the alert can get lost when the server closes the connection
-            return "it closed the connection: check this machine's certificate and both clocks"
+            return "it closed the connection. Check this machine's certificate and both clocks"
         return f"TLS: {error.reason or error}"
     if isinstance(error, socket.gaierror):
         return f"unknown host: {error.strerror}"

@@ -138,5 +138,5 @@ def _reason(error: OSError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return why_not_accepted(error)
     if isinstance(error, ssl.SSLError):
-        return error.reason or "the file is damaged"
+        return (error.reason or "the file is damaged").lower().replace("_", " ")
     return error.strerror or str(error)

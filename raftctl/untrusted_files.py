@@ -73,7 +73,7 @@ def put(directory: Path, name: str, data: bytes, *, owner: int) -> os.stat_resul
     place = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)  # datadir itself may be a link
     try:
         if os.fstat(place).st_uid != owner:
-            raise UnexpectedFile(directory, f"does not belong to mysqld's user {owner}")
+            raise UnexpectedFile(directory, f"does not belong to mysqld's user (uid {owner})")
         with contextlib.suppress(FileNotFoundError):
             os.unlink(draft, dir_fd=place)
         descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=place)
@@ -99,7 +99,7 @@ def acting_as(user: int) -> Iterator[None]:
     try:
         account = pwd.getpwuid(user)
     except KeyError:
-        raise PermissionError(errno.EPERM, f"the system has no user {user}") from None
+        raise PermissionError(errno.EPERM, f"the system has no user with uid {user}") from None
     try:
         os.setgroups(os.getgrouplist(account.pw_name, account.pw_gid))
         os.setegid(account.pw_gid)

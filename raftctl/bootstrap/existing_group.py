@@ -72,10 +72,11 @@ def find_group(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerFacts
             raise _not_online(f"{name} is {member.state} in the group")
     wrong = [host.name for host in hosts if host.name in inside and host.role is not MemberRole.DATA]
     if wrong:
-        raise _refused(GroupRefusal.WRONG_ROLE, f"{wrong[0]} is in the group", "its raftctl_role must be data")
+        what = f"{wrong[0]} is in the group, but is not a data member"
+        raise _refused(GroupRefusal.WRONG_ROLE, what, "set its raftctl_role to data in the inventory")
     primaries = [names[member.server_uuid] for member in view.members if member.is_primary]
     if not primaries:
-        raise _not_online("the group has no primary")
+        raise _refused(GroupRefusal.NOT_ONLINE, "the group has no primary", "wait until the group has elected one")
     _check_others(servers, inside)
     return ExistingGroup(
         name=view.settings["group_name"],

@@ -292,7 +292,7 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
         with contextlib.suppress(HostError):
             _start_controller(donor)  # the donor may already have the new log
         names = ", ".join(stopped)
-        state = f". The controllers of {names} stay stopped, and their mysqlds accept no writes" if names else ""
+        state = f". On {names}, the controller stays stopped and mysqld accepts no writes" if names else ""
         raise HostError(f"{str(error) or 'interrupted'}{state}", hint=hint) from error
 
 
@@ -332,13 +332,13 @@ def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, *, timeout:
         seen = facts.report.mysql.observation if facts.report.mysql else None
         if facts.state.incarnation >= plan.incarnation and seen is not None and seen.writable:
             return ""
-        return facts.report.note or "it is not writable yet"
+        return facts.report.note or "its controller answers, but reports no reason"
 
     member = cluster.host(plan.target).member
     if last := wait_for_member(api_of(cluster), member, timeout=timeout, problem=problem):
         raise NoQuorumError(
             f"the membership changed, but {plan.target} is not writable after {timeout:g} s: {last}",
-            hint="see `raftctl status`",
+            hint=f"see `raftctl status` and `raftctl logs {plan.target}`",
         )
 
 

@@ -45,7 +45,7 @@ def find_leader(api: ApiClient, members: Mapping[str, Member]) -> MemberFacts | 
     silent = [f"{name}: {answer}" for name, answer in answers.items() if isinstance(answer, str)]
     if len(silent) > len(members) // 2:
         return f"too few controllers answer ({'; '.join(silent)})"
-    return "the controllers have not elected a leader"
+    return "enough controllers answer, but none of them is the leader"
 
 
 def wait_for_leader(api: ApiClient, members: Mapping[str, Member], *, timeout: float) -> MemberFacts:
@@ -53,8 +53,8 @@ def wait_for_leader(api: ApiClient, members: Mapping[str, Member], *, timeout: f
     found = poll(lambda: find_leader(api, members), timeout=timeout)
     if isinstance(found, str):
         raise NoQuorumError(
-            f"the controllers elected no Raft leader within {timeout:g} s: {found}",
-            hint="see the controllers' logs; then run the same command again",
+            f"no leader is ready after {timeout:g} s: {found}",
+            hint="see `raftctl logs NAME` for each member; then run the same command again",
         )
     return found
 

@@ -30,7 +30,8 @@ def admin_secret(login: AdminLogin) -> Secret:
             raise UsageError(f"{path}: other users can read this password", hint=f"chmod 600 {path}")
         return Secret(path.read_text().rstrip("\n"))
     except (OSError, UnicodeDecodeError) as error:
-        raise UsageError(f"cannot read the password from {path}: {error}") from None
+        why = error.strerror if isinstance(error, OSError) else "the file is not valid text"
+        raise UsageError(f"cannot read the password from {path}: {why}") from None
 
 
 def own_endpoint(host: InventoryHost, secrets: Secrets) -> Endpoint:

@@ -66,7 +66,7 @@ class Newcomer:
             return
         for name, seen in others:
             if seen.server_uuid == mysql.server_uuid:
-                what, fix = "server UUID", "delete auto.cnf in its data directory and restart it"
+                what, fix = "server UUID", "delete auto.cnf in its data directory and restart mysqld"
             elif str(seen.server_id) == mysql.variables.get("server_id") and self.found.platform is None:
                 what, fix = "server_id", "set another one in its option file and restart mysqld"
             else:
@@ -131,7 +131,7 @@ def foreign_data(mysql: ServerFacts, ours: GTIDSet) -> str:
     if mysql.unused:
         return ""
     if extra := mysql.gtid_executed - ours:
-        return f"{extra.count()} transactions: {extra}"
+        return f"{extra.count()} transactions ({extra})"
     if mysql.tables is not None and mysql.tables.total and not mysql.gtid_executed:
         return f"{mysql.tables.total} tables"
     return ""

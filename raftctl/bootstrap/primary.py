@@ -208,7 +208,7 @@ def _divergence(data: Sequence[InventoryHost], servers: Mapping[str, ServerFacts
                     f"and {second} has {other.count()} that {first} lacks"
                 )
     holder = max(servers, key=lambda name: servers[name].gtid_executed.count())
-    return f"{holder} has transactions that no data member has ({', '.join(host.name for host in data)})"
+    return f"{holder} has transactions that no data member has. Only {' or '.join(h.name for h in data)} can be primary"
 
 
 def _refused(reason: PrimaryRefusal, message: str, hint: str) -> RefusedError:

@@ -39,7 +39,8 @@ def current_state(api: ApiClient, cluster: ClusterInventory) -> ClusterState:
     silent = {name: answer for name, answer in answers.items() if isinstance(answer, str)}
     state = newest_state(answers.values())
     if state is None:
-        raise NoQuorumError(f"no controller answers: {next(iter(silent.values()), '')}", hint="see `raftctl status`")
+        why = "; ".join(f"{name}: {silent.get(name, 'not initialized')}" for name in answers)
+        raise NoQuorumError(f"no controller reports the cluster's state ({why})", hint="see `raftctl status`")
     check_members(cluster, state.members)
     for name, error in silent.items():
         raise RefusedError(
@@ -68,8 +69,8 @@ def check_members(cluster: ClusterInventory, existing: Mapping[str, Member]) -> 
     differences += [f"{name} is not in the cluster" for name in sorted(listed.keys() - existing.keys())]
     for name in sorted(listed.keys() & existing.keys()):
         new, old = _identity(listed[name]), _identity(existing[name])
-        changed = [f"{what} {old[what]}, now {new[what]}" for what in new if new[what] != old[what]]
-        differences += [f"{name} had {change}" for change in changed]
+        changed = [f"{what} {old[what]}, not {new[what]}" for what in new if new[what] != old[what]]
+        differences += [f"in the cluster, {name} has {change}" for change in changed]
     if differences:
         raise RefusedError(
             f"the members of the running cluster differ from the inventory: {'; '.join(differences)}",
@@ -147,7 +148,8 @@ def _fingerprint(secrets: Secrets) -> str:
 
 
 def _identity(member: Member) -> dict[str, str]:
-    return {"role": member.role, "raft": member.raft, "api": member.api, "mysql": member.mysql or "none"}
+    mysql = member.mysql or "none"
+    return {"role": member.role, "Raft address": member.raft, "API address": member.api, "MySQL address": mysql}
 
 
 def ineffective_settings(cluster: ClusterInventory, state: ClusterState) -> list[str]:

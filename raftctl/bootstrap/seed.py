@@ -48,11 +48,12 @@ def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progres
             done.set()
     if after is AfterClone.MUST_BE_STARTED:
         services_of(host).start(Unit.MYSQLD, timeout=CALL_SECONDS)
+    hint = f"see mysqld's error log on {host.name}, then run the same command again"
     last = poll(lambda: _result(endpoint), timeout=RESTART_SECONDS_MAX)
     if isinstance(last, str):
-        raise RaftctlError(f"{host.name}: mysqld does not start after CLONE: {last}", hint="see its error log")
+        raise RaftctlError(f"{host.name}: cannot confirm that the CLONE has finished: {last}", hint=hint)
     if last.state != "Completed":
-        raise RaftctlError(f"{host.name}: CLONE from {donor.name} {last.state.lower()}: {last.error}")
+        raise RaftctlError(f"{host.name}: CLONE from {donor.name} {last.state.lower()}: {last.error}", hint=hint)
 
 
 def _result(endpoint: Endpoint) -> CloneProgress | str:
@@ -63,8 +64,8 @@ def _result(endpoint: Endpoint) -> CloneProgress | str:
     except MySQLError as error:
         return str(error)
     if progress is None:
-        return "it has no record of a CLONE"
-    return progress.state if progress.state == "In Progress" else progress
+        return "mysqld has no record of it"
+    return "mysqld reports that it is still in progress" if progress.state == "In Progress" else progress
 
 
 def _report(name: str, endpoint: Endpoint, done: threading.Event, progress: Callable[[str], None]) -> None:

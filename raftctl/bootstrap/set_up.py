@@ -30,7 +30,7 @@ class PreflightError(RefusedError):
 
     def __init__(self, findings: list[Finding]) -> None:
         failed = failures(findings)
-        more = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
+        more = f" (the first of {len(failed)} problems)" if len(failed) > 1 else ""
         what = f"{failed[0].host} failed the checks, so no host was set up: {failed[0].what}{more}"
         super().__init__(what, reason="preflight", hint=failed[0].fix)
         self.findings = findings
@@ -71,9 +71,9 @@ def set_up(
         if findings := wrong_configuration(plan.host, facts, in_group=in_group):
             raise RefusedError(
                 f"{plan.host.name}: after its restart, mysqld does not use raftctl's settings: "
-                + "; ".join(finding.what for finding in findings),
+                + ". ".join(finding.what for finding in findings),
                 reason="settings-overridden",
-                hint="remove them from the other option files, or run RESET PERSIST. Then run the same command again",
+                hint="remove the wrong values from your option files or run RESET PERSIST; then repeat the command",
             )
     if plan.server_id is not None or plan.admin_account:
         with log_in(admin) as conn:

@@ -80,8 +80,9 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
         )
     seconds = time.monotonic() - began
     if after.primary == before.primary or (to and after.primary != to):
+        what = f"{kind} to {body.target}" if body.target else kind
         raise RefusedError(
-            f"the {kind} did not succeed; after {seconds:.2f} s the primary is {after.primary}: {_why(cluster, index)}",
+            f"the {what} failed: {_why(cluster, index)}. After {seconds:.2f} s, the primary is {after.primary}",
             reason="not-achieved",
             hint="see `raftctl history` and `raftctl status`",
         )
@@ -113,9 +114,9 @@ def _why(cluster: Cluster, index: int) -> str:
     from raftctl.cli.history import why_given_up
 
     try:
-        return why_given_up(cluster, index) or "another member was the better candidate"
+        return why_given_up(cluster, index) or "raftctl chose another member"
     except NoQuorumError as error:
-        return str(error)
+        return f"the reason is unknown, because {error}"
 
 
 def _report(output: Output, before: ClusterStatus, after: ClusterState, seconds: float) -> None:

@@ -204,8 +204,9 @@ class Cluster:
         for name, outcome in in_parallel(silent, ask, timeout).items():
             error = str(answers[name])
             if isinstance(outcome, str):
+                why = outcome.removeprefix(f"{members[name].mysql}: ")
                 # an error of SSH itself is in both texts: show it once
-                found[name] = error if outcome in error else f"{error}; MySQL: {outcome}"
+                found[name] = error if outcome in error else f"{error}. MySQL gives no status: {why}"
             else:
                 found[name] = DirectAnswer(mysql=outcome, error=error)
         return found

@@ -19,7 +19,7 @@ from raftctl.mysql.client import Endpoint, connect
 from raftctl.mysql.errors import OfflineMode, UnknownServer
 from raftctl.mysql.observe import observe
 
-_OTHER_WAY: Final = "use --via ssh"
+_OTHER_WAY: Final = "To query MySQL, use --via ssh"
 
 
 def ask_mysql(
@@ -42,7 +42,7 @@ def ask_mysql(
         except OfflineMode as error:
             return MySQLFacts(state=MySQLState.FENCED, error=str(error))
         except UnknownServer as error:
-            return f"{error}; {_OTHER_WAY}"
+            return f"{error}. {_OTHER_WAY}"
         except (MySQLError, HostError, UsageError) as error:
             return str(error)
         return MySQLFacts(state=outside_state(seen), observation=seen)
@@ -53,7 +53,7 @@ def ask_mysql(
 def _from_here(member: Member, secrets: Secrets, known: Mapping[str, ServerCertificate]) -> Endpoint:
     if member.name not in known:
         raise UsageError(
-            f"the TLS certificate of {member.name}'s mysqld is not known here, so no password was sent; {_OTHER_WAY}"
+            f"the TLS certificate of {member.name}'s mysqld is not known here, so no password was sent. {_OTHER_WAY}"
         )
     host, port = split_address(member.mysql or "")
     password = secrets.password(READER_USER)

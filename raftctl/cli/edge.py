@@ -42,7 +42,8 @@ def run_and_exit(command: Callable[[], object]) -> None:
 def _unexpected(error: Exception) -> RaftctlError:
     if isinstance(error, OSError) and error.errno in _NO_ROOM:
         what = f"cannot write {error.filename or 'the output'}: {error.strerror}"
-        return RaftctlError(what, hint="free some disk space, then run the command again")
+        fix = "make the file system writable" if error.errno == errno.EROFS else "free some disk space"
+        return RaftctlError(what, hint=f"{fix}, then run the command again")
     if isinstance(error, PermissionError) and error.filename:
         what = f"cannot use {error.filename}: {error.strerror}"
         return RaftctlError(what, hint="run the command as another user, or correct the permissions")

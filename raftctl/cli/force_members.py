@@ -18,9 +18,7 @@ if TYPE_CHECKING:
 
 Survivors = Annotated[
     list[str],
-    typer.Argument(
-        metavar="NAME...", autocompletion=members, help="All members that still work, with or without MySQL."
-    ),
+    typer.Argument(metavar="NAME...", autocompletion=members, help="All members that still work, including witnesses."),
 ]
 Target = Annotated[
     str | None, typer.Option("--to", metavar="NAME", help="The new primary [default: the one with the most data].")
@@ -122,7 +120,7 @@ def _ask_and_plan(
 
 def _show_losses(plan: ForcePlan) -> None:
     for text in plan.losses:
-        typer.echo(f"may be lost: {text}", err=True)
+        typer.echo(f"warning: {text}", err=True)
 
 
 def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
@@ -131,7 +129,7 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
     first = refusals[0]
     named = f"To use the members that are up, run `raftctl force-members {' '.join(up)}`" if up else "No member is up"
     hints = {
-        ForceReason.EXCLUDED_ANSWERS: "it is not lost: repair it. If you cannot, --fence stops its mysqld over SSH",
+        ForceReason.EXCLUDED_ANSWERS: "repair each member that still runs. Or use --fence, which needs SSH to it",
         ForceReason.SURVIVOR_SILENT: "start its controller and mysqld. If an interrupted `force-members` stopped it, "
         f"run that command again, without `--dry-run`. If it is lost, do not name it. {named}",
         ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",

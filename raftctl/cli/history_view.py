@@ -33,7 +33,7 @@ _MEANING = {  # text for the WHY column if the entry has no reason of its own
     "complete-promotion": "the change is complete",
     "admit": "may replicate",
     "grow-sync-set": "acknowledges writes",
-    "resume": "automatic failover is on",
+    "resume": "the pause has ended",
 }
 _TOLD_WITH_DETAIL = ("change-settings", "set-member")  # only `detail` says what was changed
 

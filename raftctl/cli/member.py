@@ -385,7 +385,7 @@ class _Request:
                         return
                     if not under_way(facts.state):
                         raise RefusedError(
-                            f"`member {self._change} {self.name}` was cancelled: {self._why(facts.state)}",
+                            f"`member {self._change} {self.name}` was cancelled{self._why(facts.state)}",
                             reason="not-achieved",
                             hint="see `raftctl history` and `raftctl status`",
                         )
@@ -413,8 +413,8 @@ class _Request:
     def _why(self, state: ClusterState) -> str:
         from raftctl.cli.history import why_given_up
 
-        seen = "it is now the primary" if state.primary == self.name else "see the history"
-        return why_given_up(self.cluster, self._index) or seen
+        seen = f"{self.name} is now the primary" if state.primary == self.name else ""
+        return f": {why}" if (why := why_given_up(self.cluster, self._index) or seen) else ""
 
     def report(self, text: str, notes: list[str] | None = None) -> None:
         from raftctl.cli.render import result
@@ -431,7 +431,7 @@ def _doing(cluster: Cluster, newest: MemberFacts, name: str) -> str:
     if newest.held_back:
         return newest.held_back[0]
     if name == state.leaving:
-        return "another member takes over as primary" if name == state.primary else "leaves"
+        return "another member takes over as primary" if name == state.primary else "is leaving the cluster"
     member = state.members.get(name)
     if member is None:
         return "is not a member yet"
@@ -440,7 +440,7 @@ def _doing(cluster: Cluster, newest: MemberFacts, name: str) -> str:
     except CallError as error:
         return f"its controller does not answer: {error}"
     if name in newest.raft.learners:
-        return note or "receives the log"
+        return note or "catches up with the Raft log"
     return note or "waits until it is allowed to acknowledge writes"
 
 
@@ -453,5 +453,5 @@ def _retire(cluster: Cluster, name: str) -> list[str]:
     try:
         retire(cluster.inventory, name)
     except RaftctlError as error:
-        return [f"could not stop raftctl on its host: {error}"]
+        return [f"could not stop raftctl on its host: {error}. If the host is down, run this command again later"]
     return [f"remove {name} from the inventory, or add it again with `raftctl member add {name}`"]

@@ -45,9 +45,9 @@ def _change(options: Options, *, paused: bool, reason: str, dry_run: bool) -> No
 
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)
-    done = f"automatic failover of {cluster.name} is {'paused' if paused else 'on'}"
+    done = f"automatic failover of {cluster.name} is {'paused' if paused else 'not paused'}"
     if now.paused == paused:
-        plan = [f"nothing to do: {done} already{_since(now)}"]
+        plan = [f"nothing to do: {done}{_since(now)}"]
     else:
         plan = [f"{'pause' if paused else 'resume'} automatic failover of {cluster.name}"]
     if dry_run:
@@ -57,9 +57,9 @@ def _change(options: Options, *, paused: bool, reason: str, dry_run: bool) -> No
         body = PauseRequest(by=requester(), reason=reason)
         timeout = options.timeout or DECISION_SECONDS
         cluster.post(now, "/v1/pause" if paused else "/v1/resume", body, timeout)
-    text = done + (f" already{_since(now)}" if now.paused == paused else "")
+    text = done + (_since(now) if now.paused == paused else "")
     result([text], {"paused": paused, "changed": now.paused != paused}, options.output)
 
 
 def _since(now: ClusterStatus) -> str:
-    return f", by {now.pause.by}: {now.pause.reason or 'no reason given'}" if now.pause else ""
+    return f" already, by {now.pause.by}: {now.pause.reason or 'no reason given'}" if now.pause else ""

@@ -10,7 +10,8 @@ _LOGS: Final = "see `raftctl logs {member}`"
 
 # "{member}" stands for the member's name. The advice is "" if the issue's own text says what to do.
 ADVICE: Final = {
-    IssueCode.MEMBER_UNREACHABLE: f"check that its host is up and raftctl-controller.service runs there; {_LOGS}",
+    IssueCode.MEMBER_UNREACHABLE: "if the controller does not answer at all, check that its host is up and "
+    f"raftctl-controller.service runs there; {_LOGS}",
     IssueCode.NO_QUORUM: "start the missing hosts or their controllers. If they are permanently lost, see "
     "`raftctl force-members --help`",
     IssueCode.QUORUM_UNKNOWN: "",
@@ -49,7 +50,7 @@ ADVICE: Final = {
     "says why",
     IssueCode.NOT_ACKNOWLEDGING: f"wait: its controller corrects this. If it does not, {_LOGS}",
     IssueCode.ERRANT_TRANSACTIONS: "save any data that you need, then run `raftctl member rebuild {member}`",
-    IssueCode.HELD_BACK: "remove this cause: the leader then continues by itself",
+    IssueCode.HELD_BACK: "if this lasts, remove the cause: the leader then continues by itself",
     IssueCode.CERTIFICATE_EXPIRES: "",
     IssueCode.MYSQLD_CERTIFICATE: "",
     IssueCode.DURABILITY_LOWERED: "start the missing replicas: raftctl then restores the configured durability",
@@ -60,5 +61,5 @@ ADVICE: Final = {
 def advice(issue: Issue, quorum: Quorum) -> str:
     """Return what to do about the issue, or "" if `issue.text` has the advice already."""
     if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
-        return "wait some seconds: they elect a leader. If they do not, check the network between them"
+        return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
     return ADVICE.get(issue.code, "").format(member=issue.member or "")

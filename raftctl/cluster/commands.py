@@ -164,7 +164,7 @@ class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
     """Change how many replicas must acknowledge each commit (rule R6).
 
     `source_acks` is the setting for the primary: each new commit waits for this many replicas.
-    `required_acks` is for a failover: it expects each acknowledged write on this many replicas, or in `required_gtids`.
+    `required_acks` is the number that a failover trusts: so many replicas have each recently acknowledged write.
     One command may lower both numbers. Raising them takes two commands. The first one raises `source_acks`.
     The second one raises `required_acks`, after the primary uses the new setting and enough replicas have caught up."""
 

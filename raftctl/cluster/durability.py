@@ -18,7 +18,7 @@ def required_acks(settings: Settings, data_members: Collection[str]) -> int:
     acks = _configured(settings.durability, len(data_members))
     if acks > replicas_max:
         raise UsageError(
-            f"durability ({acks}): too high: {len(data_members)} data members have at most {replicas_max} replicas",
+            f"durability ({acks}): must be at most {replicas_max}, the number of data members without the primary",
             hint=f"use a number up to {replicas_max}, or majority, all or async",
         )
     return acks

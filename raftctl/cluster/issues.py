@@ -56,7 +56,7 @@ def _quorum_issues(
         text = "no controller was asked, only MySQL: omit `--via direct` to see the quorum and the primary"
         yield Issue(IssueCode.QUORUM_UNKNOWN, None, text)
         for row in rows:
-            if failed := errors[row.name].removeprefix(NOT_ASKED).removeprefix("; "):
+            if failed := errors[row.name].removeprefix(NOT_ASKED).removeprefix(". "):
                 yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, failed)
         return
     if not quorum.ok:
@@ -66,8 +66,9 @@ def _quorum_issues(
         yield Issue(IssueCode.NO_QUORUM, None, what)
     for row in rows:
         if row.name in errors:
-            also = "; but it has contact with the leader" if row.name in heard else ""
-            yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, f"controller: {errors[row.name]}{also}")
+            also = f". Another controller still reports contact with {row.name}" if row.name in heard else ""
+            text = f"the controller gives no status: {errors[row.name]}{also}"
+            yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, text)
         elif quorum.ok and row.name not in heard:
             yield Issue(IssueCode.NO_LEADER_CONTACT, row.name, "the controller has no contact with the leader")
 
@@ -83,7 +84,7 @@ def _authority_issue(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
     """Warn once for the whole cluster if the certificate authority expires soon."""
     left = min((row.authority_days_left for row in rows if row.authority_days_left is not None), default=None)
     if left is not None and left < CERTIFICATE_WARNING_DAYS:
-        text = f"the certificate authority expires in {left:.0f} days: `raftctl rotate certificates --authority`"
+        text = f"the certificate authority expires in {left:.0f} days. Run: raftctl rotate certificates --authority"
         yield Issue(IssueCode.CERTIFICATE_EXPIRES, None, text)
 
 
@@ -124,7 +125,8 @@ def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
             yield Issue(IssueCode.PRIMARY_UNREACHABLE, state.primary, text)
         return
     if not mysql.writable:
-        yield Issue(IssueCode.PRIMARY_NOT_WRITABLE, state.primary, f"the primary is {mysql.state}, not writable")
+        text = f"the primary is not writable: its state is {mysql.state}"
+        yield Issue(IssueCode.PRIMARY_NOT_WRITABLE, state.primary, text)
         return
     if state.source_acks == 0:
         return
@@ -133,8 +135,8 @@ def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
         yield Issue(IssueCode.SEMI_SYNC_OFF, state.primary, text)
     elif (mysql.acknowledging_replicas or 0) < state.source_acks:
         text = (
-            f"writes wait: {state.source_acks} acknowledgements are required, {mysql.acknowledging_replicas} replicas "
-            f"can acknowledge; {mysql.waiting_commits} commits are waiting"
+            f"writes wait: too few replicas can acknowledge them ({mysql.acknowledging_replicas} can, "
+            f"{state.source_acks} must). Waiting commits: {mysql.waiting_commits}"
         )
         yield Issue(IssueCode.ACKS_SHORT, state.primary, text)
 
@@ -181,9 +183,8 @@ def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue
         yield Issue(IssueCode.DATA_DAMAGED, row.name, f"InnoDB reports damaged data: {mysql.damage}")
     if mysql.errant:
         count = GTIDSet.parse(mysql.errant).count()
-        yield Issue(
-            IssueCode.ERRANT_TRANSACTIONS, row.name, f"has {count} transactions that the primary lacks: {mysql.errant}"
-        )
+        text = f"has {count} transaction{'' if count == 1 else 's'} that the primary lacks: {mysql.errant}"
+        yield Issue(IssueCode.ERRANT_TRANSACTIONS, row.name, text)
     if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
         yield from _replica_issues(state, row, mysql)
     if state and _should_be_in_sync_set(state, row):

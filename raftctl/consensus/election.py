@@ -1,10 +1,10 @@
 """Elections: pre-vote, vote, and how candidates avoid a split vote.
 
-See the Raft paper, 5.2 and 5.4.1, and the thesis, 4.2.3 and 9.6. A node sends PreVote when its election timeout ends,
-or at once when its connection to the leader breaks. PreVote asks "would you vote for me?" and starts no new term.
+A node sends PreVote when its election timeout ends, or at once when its connection to the leader breaks. PreVote asks
+"would you vote for me?" and starts no new term (Raft paper 5.2 and 5.4.1; Ongaro's thesis 4.2.3 and 9.6).
 
-Two nodes with equal logs could ask at the same time and split the votes. So the node with the greater id refuses the
-other node's PreVote (`_outranks` has the exceptions). A refused node tries again after a short random pause.
+Two nodes could ask at the same time and split the votes. If their logs are equal, the node with the greater id wins
+(`_outranks` has the exceptions). The loser tries again after a short random pause.
 The pause doubles with each attempt, up to the election timeout.
 """
 

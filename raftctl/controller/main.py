@@ -82,7 +82,8 @@ async def _result(running: asyncio.Task[None], config: ControllerConfig) -> None
             raise RaftctlError(
                 f"cannot write in {config.directory}: {why}", hint="check the disk and its free space"
             ) from None
-        raise RaftctlError(f"cannot listen on {config.raft.listen}: {why}") from None
+        what = f"use {error.filename}" if error.filename else f"listen on {config.raft.listen}"
+        raise RaftctlError(f"cannot {what}: {why}") from None
 
 
 @contextlib.asynccontextmanager

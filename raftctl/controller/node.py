@@ -290,7 +290,7 @@ class Node:
     # --- Raft ------------------------------------------------------------------------------------------
 
     def _raft_event(self, event: RaftEvent | NodeEvent) -> None:
-        logger.info("raft: %s %s", event.kind, event.detail)
+        logger.info("raft: %s %s", event.kind, ", ".join(f"{name}={value}" for name, value in event.detail.items()))
         if event.kind == NodeEventKind.PEER_DISCONNECTED:
             peer = event.detail["peer"]
             self.questions.lost(peer)

@@ -14,8 +14,9 @@ class CommandResult(NamedTuple):
 
     @property
     def last_error(self) -> str:
-        """The last line on standard error."""
-        return "".join(self.stderr.decode(errors="replace").strip().splitlines()[-1:])
+        """The last line on standard error. If raftctl itself failed, this is its error and not the hint below it."""
+        text = self.stderr.decode(errors="replace").strip().partition("\nhint: ")[0]
+        return "".join(text.splitlines()[-1:]).removeprefix("error: ")
 
 
 class Host(Protocol):

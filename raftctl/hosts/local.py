@@ -45,7 +45,8 @@ class LocalHost:
                 process.wait()
         result = CommandResult(process.returncode, stdout, stderr)
         if check and result.status != 0:
-            raise HostError(f"{self.name}: {program} failed with status {result.status}: {result.last_error}")
+            why = f": {result.last_error}" if result.last_error else ""
+            raise HostError(f"{self.name}: {program} failed with status {result.status}{why}")
         return result
 
     def read_file(self, path: str) -> bytes | None:

@@ -96,7 +96,8 @@ class SSHHost:
         if result.status in _KILLED and time.monotonic() - began >= timeout:
             raise HostError(f"{self.name}: {program} did not finish within {timeout:g} s")
         if check and result.status != 0:
-            raise HostError(f"{self.name}: {program} failed with status {result.status}: {result.last_error}")
+            why = f": {result.last_error}" if result.last_error else ""
+            raise HostError(f"{self.name}: {program} failed with status {result.status}{why}")
         return result
 
     def _exec(self, argv: Sequence[str], *, data: bytes, deadline: float, what: str) -> CommandResult:
@@ -169,7 +170,7 @@ class SSHHost:
         timeout = FILE_SECONDS + TRANSFER_SECONDS_PER_MEGABYTE * len(data) / 1e6
         result = self.run(["sh", "-c", script, "sh", *args], data=data, timeout=timeout, check=False)
         if result.status not in accept:
-            raise HostError(f"{self.name}: {what}: {result.last_error or f'status {result.status}'}")
+            raise HostError(f"{self.name}: {what}: {result.last_error or f'exit status {result.status}'}")
         return result
 
     # --- sockets ---------------------------------------------------------------------------------------

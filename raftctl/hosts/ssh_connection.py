@@ -125,7 +125,8 @@ def _tcp(access: SSHAccess, route: Route) -> socket.socket:
     except OSError as error:
         reason = f"no answer within {CONNECT_SECONDS:g} s" if isinstance(error, TimeoutError) else error.strerror
         where = join_address(route.address, route.port)
-        raise HostError(f"{access.host}: no SSH connection to {where}: {reason or error}") from None
+        alias = "" if access.host == route.address else f"{access.host}: "
+        raise HostError(f"{alias}no SSH connection to {where}: {reason or error}") from None
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_MILLISECONDS)
     return stream
@@ -205,7 +206,7 @@ def _translated(error: Exception, access: SSHAccess, route: Route) -> HostError:
                 f"`ssh-keygen -R '{route.key_name}'`",
             )
         case paramiko.PasswordRequiredException():
-            return HostError(f"{who}: the key has a passphrase", hint="add it to an agent: ssh-add")
+            return HostError(f"{who}: the key has a passphrase", hint="add the key to an SSH agent with `ssh-add`")
         case paramiko.AuthenticationException():
             return HostError(
                 f"{who}: no key was accepted",
@@ -213,4 +214,4 @@ def _translated(error: Exception, access: SSHAccess, route: Route) -> HostError:
                 "ansible_ssh_private_key_file or in the SSH configuration, or add it to an agent",
             )
         case _:
-            return HostError(f"{who} failed: {error or type(error).__name__}")
+            return HostError(f"{who} failed: {str(error) or 'the connection ended'}")

@@ -80,7 +80,7 @@ def _read(access: SSHAccess) -> paramiko.SSHConfig:
                 config.parse(file)
         except FileNotFoundError:
             if access.config_file:
-                raise HostError(f"{access.host}: there is no SSH configuration {path}") from None
+                raise HostError(f"{access.host}: the SSH configuration file {path} does not exist") from None
         except (OSError, UnicodeDecodeError, paramiko.ConfigParseError) as error:
             raise HostError(f"{access.host}: cannot read {path}: {error}") from None
     return config

@@ -71,7 +71,7 @@ class SupervisorServices:
         except (OSError, ValueError) as error:
             raise HostError(
                 f"the host's supervisor does not answer at {self._socket_path}: {error}",
-                hint="the sandbox host is down or frozen: `raftctl sandbox start DIR NAME` starts it",
+                hint="if the sandbox host is down, run `raftctl sandbox start DIR NAME`; if frozen, use `thaw` instead",
             ) from error
         if not answer["ok"]:
             raise HostError(str(answer["error"]))

@@ -121,11 +121,12 @@ class SystemdServices:
     def _kill_without_systemd(self, unit: Unit, deadline: float) -> None:
         outcome = self._run(["sh", "-c", _KILL_CGROUP, "sh", self._names[unit]], remaining(deadline))
         if outcome.status != 0:
-            raise HostError(f"cannot kill {unit}: systemd does not answer, and the unit has no cgroup")
+            raise HostError(f"cannot kill {unit}: systemctl failed, and no process was found in the unit's cgroup")
 
     def _systemctl(self, timeout: float, *arguments: str) -> str:
         outcome = self._run(["systemctl", *arguments], timeout)
         if outcome.status != 0:
             lines = outcome.stderr.decode(errors="replace").strip().splitlines()
-            raise HostError(f"systemctl {arguments[0]} {arguments[-1]}: {lines[0] if lines else outcome.status}")
+            why = lines[0] if lines else f"exit status {outcome.status}"
+            raise HostError(f"systemctl {arguments[0]} {arguments[-1]}: {why}")
         return outcome.stdout.decode(errors="replace").strip()

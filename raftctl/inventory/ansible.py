@@ -58,7 +58,7 @@ def _ask_ansible(path: Path) -> bytes:
     if program is None:
         raise UsageError(
             f"{path}: only Ansible can read this inventory, and there is no {PROGRAM} on the PATH",
-            hint="install ansible-core, or write everything into one YAML file as in inventory.example.yaml",
+            hint="install ansible-core, or use one plain YAML file without group_vars or host_vars beside it",
         )
     command = [program, "--inventory", str(path), "--list", "--export"]
     environment = os.environ | {"ANSIBLE_INVENTORY_UNPARSED_FAILED": "true", "ANSIBLE_NOCOLOR": "true"}
@@ -70,7 +70,7 @@ def _ask_ansible(path: Path) -> bytes:
         raise UsageError(f"{path}: {PROGRAM} did not finish within {_SECONDS:g} s") from None
     if done.returncode != 0:
         raise UsageError(
-            f"{path}: Ansible cannot read it: {_reason(done.stderr.decode(errors='replace'))}",
+            f"Ansible cannot read {path}: {_reason(done.stderr.decode(errors='replace'))}",
             hint=f"try `{PROGRAM} -i {path} --list`. If a file is encrypted, set ANSIBLE_VAULT_PASSWORD_FILE",
         )
     return done.stdout

@@ -106,7 +106,7 @@ class Fields:
             self.fault(
                 key,
                 "is encrypted with Ansible Vault, which raftctl does not decrypt",
-                hint="pass secrets in an environment variable or in a file with mode 0600",
+                hint="write this value unencrypted. Pass secrets in an environment variable or a file with mode 0600",
             )
         return value
 
@@ -176,11 +176,12 @@ class Fields:
         path = self.path(key)
         return Fields(mapping(self._values.get(key), path), path)
 
-    def done(self) -> None:
-        """Raise UsageError if the mapping has a key that no getter has asked for."""
+    def done(self, *, refused: Collection[str] = ()) -> None:
+        """Raise UsageError for a key that no getter has asked for. The hint never suggests a `refused` key."""
+        valid = [key for key in dict.fromkeys(self._known) if key not in refused]
         for key in self._values:
             if key not in self._known:
-                self.fault(key, "is not a setting", hint=suggestion(key, self._known, prefix=self._prefix))
+                self.fault(key, "is not a setting", hint=suggestion(key, valid, prefix=self._prefix))
 
 
 def suggestion(word: str, known: Collection[str], *, prefix: str = "") -> str:
@@ -188,7 +189,7 @@ def suggestion(word: str, known: Collection[str], *, prefix: str = "") -> str:
     near = difflib.get_close_matches(word, known, n=1)
     if near:
         return f"did you mean {prefix}{near[0]}?"
-    return f"it can be {one_of([prefix + name for name in known])}"
+    return f"valid names: {', '.join(prefix + name for name in known)}"
 
 
 def one_of(words: Collection[str]) -> str:

@@ -67,7 +67,7 @@ def group_settings(top: Fields, engine: Engine) -> dict[str, Any]:
         "group_exit_state_action": _word(section, "exit_state_action", EXIT_STATE_ACTIONS, "READ_ONLY"),
         "group_consistency": _word(section, "consistency", CONSISTENCY, "BEFORE_ON_PRIMARY_FAILOVER"),
     }
-    section.done()
+    section.done(refused=CHOSEN)
     return {field: found[field] for name, field in _FIELDS.items() if section.raw(name) is not None}
 
 

@@ -152,7 +152,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
         if name not in known:
             refuse_group_setting(where, name)
             hint = _TIMES_HINT if name in _TIMES else suggestion(name, known)
-            fault((*where, *name.split(".")), "cannot be changed while the cluster runs", hint=hint)
+            fault((*where, *name.split(".")), "is not a setting that can change while the cluster runs", hint=hint)
         _put(section, name, value, where)
     tree.groups[cluster].variables["raftctl"] = section
     checked = _cluster(cluster, tree, path)

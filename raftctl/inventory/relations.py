@@ -30,7 +30,7 @@ def _check_one_cluster_each(clusters: Mapping[str, ClusterInventory]) -> None:
     for cluster in clusters.values():
         for host in cluster.hosts:
             if host.name in owner:
-                fault((cluster.name, host.name), f"is also a member of {owner[host.name]}: choose one")
+                fault((cluster.name, host.name), f"is also a member of {owner[host.name]}; keep it in one cluster")
             owner[host.name] = cluster.name
 
 
@@ -61,8 +61,8 @@ def even_number(voters: int) -> str:
     """Return what is wrong with an even number of voters, "" for an odd one."""
     if voters % 2:
         return ""
-    survived = (voters - 1) // 2
-    return f"{voters} voters, which is no safer than {voters - 1}: both sizes tolerate {survived} failure(s)"
+    survived = {2: "no failure", 4: "1 failure"}.get(voters, f"{(voters - 1) // 2} failures")
+    return f"{voters} voters, which is no safer than {voters - 1}: both sizes tolerate {survived}"
 
 
 def _check_durability(cluster: ClusterInventory) -> None:
@@ -102,7 +102,7 @@ def _check_reachable(cluster: ClusterInventory) -> None:
         if _is_loopback(host.address):
             fault(
                 (cluster.name, host.name),
-                f"the other members cannot reach it at {host.address}",
+                f"the other members cannot reach it at {host.address}, which is a loopback address",
                 hint="set raftctl_address to an address that the other members can reach",
             )
 

@@ -76,9 +76,8 @@ def read_bytes(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise UsageError(
-            f"cannot read {path}: {error.strerror or error}", hint="run this as a user that may read the file"
-        ) from None
+        hint = "run this as a user that may read the file" if isinstance(error, PermissionError) else "check the path"
+        raise UsageError(f"cannot read {path}: {error.strerror or error}", hint=hint) from None
 
 
 def parse_yaml(data: bytes, *, name: str) -> Any:
@@ -86,20 +85,21 @@ def parse_yaml(data: bytes, *, name: str) -> Any:
 
     `name` is the file name for errors. Raises UsageError, with the line if known."""
     if len(data) > SIZE_MAX:
-        raise UsageError(f"{name}: is larger than {SIZE_MAX // 1024} KiB")
+        raise UsageError(f"{name} is larger than {SIZE_MAX // 1024} KiB")
     try:
         return yaml.load(data.decode(), Loader=_Loader)  # noqa: S506  (a SafeLoader)
     except UnicodeDecodeError as error:
-        raise UsageError(f"{name}: is not UTF-8 text (byte {error.start})") from None
+        raise UsageError(f"{name} is not UTF-8 text (byte {error.start})") from None
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
         hint = "check the indentation, colons and quotes there"
-        raise UsageError(f"{name}: {where}{error.problem or error.context}", hint=hint) from None
+        parts = [part for part in (error.context, error.problem) if part and not part.startswith("while ")]
+        raise UsageError(f"{name}: {where}{', '.join(parts)}", hint=hint) from None
     except yaml.reader.ReaderError as error:
-        raise UsageError(f"{name}: contains a character that YAML does not allow: {error.reason}") from None
+        raise UsageError(f"{name} contains a character that YAML does not allow: {error.reason}") from None
     except RecursionError:
-        raise UsageError(f"{name}: is nested too deeply") from None
+        raise UsageError(f"{name} is nested too deeply") from None
     except (ValueError, KeyError, OverflowError, AttributeError, TypeError) as error:
         # PyYAML's scalar constructors raise these for `0x_`, numbers of 5,000 digits, `!!bool maybe`.
-        raise UsageError(f"{name}: contains an invalid value: {error}") from None
+        raise UsageError(f"{name} contains an invalid value: {error}") from None

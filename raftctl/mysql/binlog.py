@@ -60,7 +60,7 @@ class BinlogError(RaftctlError):
     """A file cannot be read as a binary log. `reason` has the cause."""
 
     def __init__(self, path: Path, reason: Unreadable, text: str) -> None:
-        super().__init__(f"{path}: {text}")
+        super().__init__(f"{path} {text}")
         self.reason = reason
 
 
@@ -138,7 +138,7 @@ class BinlogFile:
             elif event.type == EventType.ANONYMOUS_GTID:
                 raise BinlogError(self.path, Unreadable.NO_GTIDS, "has transactions without a GTID")
             else:
-                raise self._damaged(offset, f"an event of type {event.type} outside of a transaction")
+                raise self._damaged(offset, f"an event of type {event.type} is outside a transaction")
 
     def _transaction(self, event: BinlogEvent) -> Transaction:
         try:
@@ -146,7 +146,7 @@ class BinlogFile:
         except MalformedEvent as error:
             raise self._damaged(event.offset, str(error)) from None
         if event.offset + length < event.end:
-            raise self._damaged(event.offset, f"a transaction of {length} bytes")
+            raise self._damaged(event.offset, f"a transaction has the impossible length of {length} bytes")
         return Transaction(gtid, event.offset, event.offset + length)
 
     def last_event(self, transaction: Transaction) -> BinlogEvent | None:
@@ -304,13 +304,14 @@ def binlog_files(index: Path, datadir: Path, *, owner: int | None) -> list[Path]
     except OSError as error:
         raise _not_read(index, error) from None
     if not names:
-        raise BinlogError(index, Unreadable.NO_FILE, "names no file")
+        raise BinlogError(index, Unreadable.NO_FILE, "lists no binary log")
     return [datadir / name for name in names]
 
 
 def _not_read(path: Path, error: OSError) -> BinlogError:
-    reason = Unreadable.NO_FILE if isinstance(error, FileNotFoundError) else Unreadable.REFUSED
-    return BinlogError(path, reason, error.strerror or str(error))
+    if isinstance(error, FileNotFoundError):
+        return BinlogError(path, Unreadable.NO_FILE, "does not exist")
+    return BinlogError(path, Unreadable.REFUSED, f"cannot be read: {error.strerror or error}")
 
 
 def has(gtids: GTIDSet, gtid: Interval) -> bool:

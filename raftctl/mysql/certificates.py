@@ -60,7 +60,7 @@ class _Expecting(ssl.SSLContext):
         encrypted = super().wrap_socket(*args, **options)
         if encrypted.getpeercert(binary_form=True) != self.certificate:
             encrypted.close()
-            raise ssl.SSLCertVerificationError("the server's certificate is not the one known for this member's mysqld")
+            raise ssl.SSLCertVerificationError("its TLS certificate is not the one known for this member")
         return encrypted
 
 

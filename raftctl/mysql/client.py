@@ -280,9 +280,9 @@ def _translate_connect(error: pymysql.MySQLError, where: str) -> MySQLError:
     cause = getattr(error, "original_exception", None) or error.__cause__ or error.__context__
     # BlockingIOError: mysqld does not accept connections, so the queue of its unix socket is full
     if isinstance(cause, TimeoutError | BlockingIOError):
-        return ConnectTimeout(f"{where}: no session before the deadline", code=code)
+        return ConnectTimeout(f"{where}: the connection attempt timed out", code=code)
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return UnknownServer(f"{where}: {cause.args[-1]}; no password was sent", code=code)
+        return UnknownServer(f"{where}: {cause.args[-1]}, so no password was sent", code=code)
     if isinstance(cause, ConnectionRefusedError | FileNotFoundError):
         return ServerGone(f"{where}: no mysqld listens there", code=code)
     kind = KIND_BY_CODE.get(code, ConnectFailed)

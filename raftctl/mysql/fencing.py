@@ -56,7 +56,7 @@ def end_client_sessions(conn: Connection, *, timeout: float) -> int:
     sessions = [row["id"] for row in conn.query(_CLIENTS, spared, timeout=timeout)]
     for done, session in enumerate(sessions):
         if time.monotonic() >= deadline:
-            raise NotVerified(f"{conn.endpoint}: killed {done} of {len(sessions)} sessions in {timeout:g} s")
+            raise NotVerified(f"{conn.endpoint}: killed only {done} of {len(sessions)} sessions in {timeout:g} s")
         kill(conn, session)
     return len(sessions)
 

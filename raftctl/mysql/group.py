@@ -272,7 +272,7 @@ def set_primary(conn: Connection, server_uuid: str, *, running_transactions_s: i
         primary = read_view(conn).primary
         return primary is not None and primary.server_uuid == server_uuid
 
-    conn.wait_until(f"{server_uuid} to be the primary", is_primary, timeout)
+    conn.wait_until(f"the server with UUID {server_uuid} to be the primary", is_primary, timeout)
 
 
 def enable_writes(conn: Connection, *, timeout: float) -> None:
@@ -303,11 +303,12 @@ def force_members(conn: Connection, addresses: Collection[str], *, timeout: floa
         return view.has_majority and len(view.members) == len(addresses)
 
     own = conn.scalar("SELECT @@GLOBAL.group_replication_local_address", timeout=timeout)
+    members = ",".join(sorted(addresses))
     if own not in addresses:  # MySQL accepts a list without its own address, and then hangs
-        raise MySQLError(f"{conn.endpoint}: its own address {own} is not among the forced members {sorted(addresses)}")
+        raise MySQLError(f"{conn.endpoint}: its own address {own} is not among the forced members {members}")
     if not is_done():
         # This takes 3 seconds if MySQL has just noticed the lost majority, but over a minute if run seconds later.
-        conn.execute("SET GLOBAL group_replication_force_members = %s", (",".join(sorted(addresses)),), timeout=timeout)
+        conn.execute("SET GLOBAL group_replication_force_members = %s", (members,), timeout=timeout)
         conn.wait_until("the group to have only the forced members", is_done, timeout)
     _clear_forced_members(conn, timeout=timeout)
 
@@ -333,7 +334,7 @@ def _start(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
 
 def _require_majority(conn: Connection, *, timeout: float) -> None:
     if not read_view(conn, timeout=timeout).has_majority:
-        raise NotVerified(f"{conn.endpoint}: not in a group that has a majority")
+        raise NotVerified(f"{conn.endpoint}: mysqld is not in a group that has a majority")
 
 
 @contextlib.contextmanager

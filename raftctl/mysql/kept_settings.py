@@ -63,6 +63,6 @@ def restore(conn: Connection, settings: Collection[str], persisted: Collection[s
         if name != "super_read_only":
             conn.execute(f"SET GLOBAL {name} = {IN_FORCE[name]}", timeout=timeout)
         elif not set_super_read_only(conn, timeout=timeout):
-            raise LockWaitTimeout(f"{conn.endpoint}: a running statement may still write")
+            raise LockWaitTimeout(f"{conn.endpoint}: a running statement blocks SET GLOBAL super_read_only = ON")
     for name in sorted(set(persisted) & set(NEVER_PERSISTED), key=NEVER_PERSISTED.index):
         conn.execute(f"RESET PERSIST IF EXISTS {name}", timeout=timeout)

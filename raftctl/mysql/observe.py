@@ -118,7 +118,7 @@ def observe(conn: Connection, *, timeout: float | None = None) -> MySQLObservati
         return _observe(conn, timeout)
     except (LookupError, TypeError, ValueError) as error:
         # MySQL reads its tables one by one. Their rows can be inconsistent while replication is reset or mysqld stops.
-        raise MySQLError(f"{conn.endpoint}: cannot understand mysqld's answer: {error!r}") from None
+        raise MySQLError(f"{conn.endpoint}: mysqld answered, but its status is inconsistent ({error})") from None
 
 
 def _observe(conn: Connection, timeout: float | None) -> MySQLObservation:

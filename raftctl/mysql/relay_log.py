@@ -41,9 +41,9 @@ def sync_relay_logs(conn: Connection, *, timeout: float) -> None:
         done.cancel()
         raise NotVerified(f"{conn.endpoint}: syncing the relay log took more than {timeout:g} s") from None
     except OSError as error:
-        raise MySQLError(
-            f"{conn.endpoint}: cannot sync the relay log: {error}", hint="raftctl must be able to read MySQL's files"
-        ) from error
+        why = f"{error.strerror} ({error.filename})" if error.filename else error.strerror or error
+        hint = "raftctl must be able to read MySQL's files" if isinstance(error, PermissionError) else ""
+        raise MySQLError(f"{conn.endpoint}: cannot sync the relay log: {why}", hint=hint) from error
 
 
 def _sync_all(datadir: Path, place: str, owner: int | None) -> None:

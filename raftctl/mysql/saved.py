@@ -68,9 +68,7 @@ def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path) -> Sa
                         binlog.copy(transaction.offset, transaction.end, out)
                         found |= GTIDSet([transaction.gtid])
         if not found:
-            raise BinlogError(
-                Path(files.binlog_index), Unreadable.NO_FILE, f"no binary log in this index contains {gtids}"
-            )
+            raise BinlogError(Path(files.binlog_index), Unreadable.NO_FILE, f"lists no binary log with {gtids}")
     return Saved(str(directory / name), found)
 
 

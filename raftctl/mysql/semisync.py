@@ -60,9 +60,10 @@ def become_source(conn: Connection, required_acks: int, *, spare: Collection[int
         "in_force": 1,
     }
     if state | {"in_force": 1} != wanted:
-        raise NotVerified(f"{conn.endpoint}: semi-sync is {state}, wanted {wanted}")
+        wrong = ", ".join(f"{k} is {state[k]} instead of {v}" for k, v in wanted.items() if state[k] != v)
+        raise NotVerified(f"{conn.endpoint}: the semi-sync settings did not take effect ({wrong})")
     if state != wanted:
-        conn.wait_until("the activation of semi-sync", lambda: _status(conn, "source_status") == "ON", timeout)
+        conn.wait_until("semi-sync to be active", lambda: _status(conn, "source_status") == "ON", timeout)
 
 
 def _set_up_source(conn: Connection, required_acks: int, *, timeout: float) -> None:

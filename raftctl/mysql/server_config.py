@@ -42,26 +42,24 @@ def member_settings(
         Setting("admin_port", str(admin_port)),
         Setting("create_admin_listener_thread", "ON", "a login storm on the main port must not delay the controller"),
         # after a start
-        Setting(
-            "super_read_only", "ON", "after a start it accepts no writes until its controller allows them (rule R8)"
-        ),
+        Setting("super_read_only", "ON", "mysqld starts read-only and waits for its controller (rule R8)"),
         Setting("read_only", "ON", "super_read_only implies it; set for tools that check only read_only"),
-        Setting("skip_replica_start", "ON", "after a start it replicates only when its controller says so (rule R8)"),
+        Setting("skip_replica_start", "ON", "mysqld replicates only when its controller says so (rule R8)"),
         # GTIDs and binary log
-        Setting("gtid_mode", "ON", "every transaction has an id, so members can be compared exactly"),
-        Setting("enforce_gtid_consistency", "ON", "gtid_mode=ON needs it"),
-        Setting("log_bin", "binlog", "a fixed name: the default contains the host's name, which may change"),
+        Setting("gtid_mode", "ON", "every transaction has an id and members can be compared exactly"),
+        Setting("enforce_gtid_consistency", "ON", "gtid_mode can be ON"),
+        Setting("log_bin", "binlog", "replicas have a binary log to read, whose name does not depend on the host's"),
         Setting("log_replica_updates", "ON", "a replica can become the source of the others"),
-        Setting("binlog_format", "ROW", "deterministic on replicas"),
+        Setting("binlog_format", "ROW", "replicas get exactly the same rows as the primary"),
         Setting("sync_binlog", "1", "an acknowledged write survives a crash of the machine (rule R2)"),
-        Setting("innodb_flush_log_at_trx_commit", "1", "likewise (rule R2)"),
+        Setting("innodb_flush_log_at_trx_commit", "1", "InnoDB keeps every commit in a crash of the machine (rule R2)"),
         Setting("binlog_expire_logs_seconds", "604800", "a member that was away for a week still catches up"),
         # replication
         Setting("relay_log", "relay-bin", "a fixed name: the default contains the host's name"),
         Setting("sync_relay_log", "1", "an acknowledged write survives a crash of the replica (rule R2)"),
-        Setting("relay_log_recovery", "OFF", "ON discards received transactions at a start (rule R2)"),
+        Setting("relay_log_recovery", "OFF", "a restart does not discard received transactions (rule R2)"),
         Setting("replica_parallel_workers", "16", "4 workers cannot keep up with 10 clients that write"),
-        Setting("replica_preserve_commit_order", "ON", "no gaps in the transactions that a replica has executed"),
+        Setting("replica_preserve_commit_order", "ON", "a replica's executed transactions have no gaps"),
         Setting("replica_net_timeout", "5", "a replica connects again if its source is silent for 5 seconds"),
         # semi-sync
         Setting(

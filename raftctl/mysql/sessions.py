@@ -73,7 +73,8 @@ def end_sessions(conn: Connection, remaining: Callable[[], frozenset[int]], *, t
         for session in sessions:
             kill(conn, session)
         if time.monotonic() >= deadline:
-            raise NotVerified(f"{conn.endpoint}: sessions {sorted(sessions)} did not end within {timeout:g} s")
+            ids = ", ".join(map(str, sorted(sessions)))
+            raise NotVerified(f"{conn.endpoint}: killed sessions did not end within {timeout:g} s (thread ids {ids})")
         time.sleep(pause)
         pause = min(2 * pause, _POLL_SECONDS_MAX)
     return found

@@ -148,23 +148,24 @@ def plan_cut(binlog: BinlogFile, keep: GTIDSet) -> Cut:
     Raises NotCut and BinlogError."""
     older = binlog.previous - keep
     if older:
-        raise NotCut(NotCutReason.OLDER_FILE, f"{older} are in earlier files than {binlog.path}")
+        raise NotCut(NotCutReason.OLDER_FILE, f"the primary lacks {older}, from a file older than {binlog.path}")
     lacking: list[Transaction] = []
     for transaction in binlog.transactions():
         if not has(keep, transaction.gtid):
             lacking.append(transaction)
         elif lacking:
-            raise NotCut(NotCutReason.INTERLEAVED, f"{_text(transaction.gtid)} comes after {_text(lacking[0].gtid)}")
+            why = f"the primary lacks {_text(lacking[0].gtid)}, but has the later transaction {_text(transaction.gtid)}"
+            raise NotCut(NotCutReason.INTERLEAVED, why)
     if not lacking:
-        raise NotCut(NotCutReason.NOTHING_LACKS, "the new primary has everything")
+        raise NotCut(NotCutReason.NOTHING_LACKS, "the new primary has all of this member's transactions")
     if not binlog.in_use:
-        raise NotCut(NotCutReason.CLEAN_SHUTDOWN, f"{binlog.path} was closed by its server")
+        raise NotCut(NotCutReason.CLEAN_SHUTDOWN, f"mysqld closed {binlog.path} cleanly, so it cannot roll back")
     for transaction in lacking:
         last = binlog.last_event(transaction)
         if last is None:
-            raise NotCut(NotCutReason.UNREADABLE, f"{binlog.path} is damaged in {_text(transaction.gtid)}")
+            raise NotCut(NotCutReason.UNREADABLE, f"{binlog.path} is damaged in transaction {_text(transaction.gtid)}")
         if not can_be_rolled_back(last):
-            raise NotCut(NotCutReason.NOT_TRANSACTIONAL, f"{_text(transaction.gtid)} cannot be rolled back")
+            raise NotCut(NotCutReason.NOT_TRANSACTIONAL, f"MySQL cannot roll back {_text(transaction.gtid)}")
     gtids = GTIDSet(transaction.gtid for transaction in lacking)
     return Cut(offset=lacking[0].offset, end=lacking[-1].end, gtids=gtids, first=lacking[0].gtid)
 
@@ -188,7 +189,7 @@ def save(binlog: BinlogFile, cut: Cut, directory: Path) -> Path:
             file.write(MAGIC + binlog.description)
             binlog.copy(cut.offset, cut.end, file)
     except OSError as error:
-        raise NotCut(NotCutReason.NOT_SAVED, f"the unacknowledged transactions cannot be saved: {error}") from None
+        raise NotCut(NotCutReason.NOT_SAVED, f"cannot save a copy in {directory} ({error.strerror or error})") from None
     return directory / name
 
 
@@ -200,7 +201,7 @@ def apply(binlog: BinlogFile, cut: Cut, files: ServerFiles) -> None:
         renew_uuid(files)
         binlog.truncate(cut.offset)
     except OSError as error:
-        raise NotCut(NotCutReason.NOT_WRITABLE, str(error)) from None
+        raise NotCut(NotCutReason.NOT_WRITABLE, f"cannot truncate {binlog.path} ({error})") from None
 
 
 def renew_uuid(files: ServerFiles) -> None:

@@ -268,7 +268,7 @@ def _unfit_survivors(
 def _unsound(data: Mapping[str, SurvivorProbe], names: Iterable[str]) -> Iterable[ForceRefusal]:
     """Explain why each member in `names` is refused: damaged data or an unfinished CLONE."""
     for name in names:
-        why = f"InnoDB of {name} reports damaged data: {data[name].damage}; to use it anyway: `--to {name}`"
+        why = f"InnoDB of {name} reports damaged data ({data[name].damage}). To use the data anyway, add `--to {name}`"
         if data[name].is_half_copied:
             why = f"{name} has no usable data: a CLONE into it did not finish"
         yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
@@ -334,9 +334,9 @@ def _excluded_that_answer(
     for name in excluded:
         found = probes.get(name, SurvivorProbe(host_error="not in the inventory"))
         if found.answers and (found.host_error or not may_fence):
-            fenceable = "--fence can stop its mysqld" if not found.host_error else found.host_error
+            no_ssh = f", but not over SSH ({found.host_error})" if found.host_error else ""
             ways = " and ".join(found.answers)
-            yield ForceRefusal(ForceReason.EXCLUDED_ANSWERS, f"{name} still answers over {ways} ({fenceable})", name)
+            yield ForceRefusal(ForceReason.EXCLUDED_ANSWERS, f"{name} still answers over {ways}{no_ssh}", name)
             continue
         if found.answers:
             continue  # the member is fenced before the survivors continue
@@ -403,9 +403,10 @@ def _losses(
 
 
 def continue_without(state: ClusterState, view: ClusterView, missing: Collection[str]) -> str:
-    """Return the hint to run `force-members` without the `missing` members.
+    """Return the advice to give up the `missing` members with `raftctl force-members`.
 
-    Return "" if the leader has just started, a missing member's mysqld is up, or no data member would survive."""
+    Return "" if that advice would be wrong or too early. That is so in three cases: the leader has just started,
+    one of these members has a running mysqld, or no other member has data."""
     survivors = [m for m in sorted(state.members) if m not in missing and view.report(state, m)]
     is_new = view.listening_seconds < state.settings.silence_deadline
     if is_new or not {*survivors} & {*state.data_members} or any(view.up(state, m) for m in missing):

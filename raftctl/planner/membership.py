@@ -32,7 +32,7 @@ from raftctl.cluster.membership import addresses, what_is_wrong, what_is_wrong_a
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal, not_now
-from raftctl.planner.view import ClusterView, receives
+from raftctl.planner.view import ClusterView, disk_stall, receives
 
 Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | Admit | SetMember
 Step = BeginSwitchover | RemoveMember | CompleteJoin | CompleteRebuild | CompleteRetirement
@@ -89,7 +89,7 @@ class Membership:
         if name == state.primary:
             handed = self.request_switchover(state, view, by="raftctl")
             if isinstance(handed, BeginSwitchover):
-                return msgspec.structs.replace(handed, why=f"{name} is removed")
+                return msgspec.structs.replace(handed, why=f"{name} is being removed")
             return handed
         if name in state.sync_set:
             return None
@@ -173,7 +173,7 @@ class Membership:
         if role is None or role is member.role:
             return None
         if MemberRole.WITNESS in (role, member.role):
-            text = f"{name} is {_called(member.role)}: to become {role}, its host must be set up again"
+            text = f"{name} is {_called(member.role)}: to get the role {role}, its host must be set up again"
             hint = f"run `raftctl member remove {name}`, set raftctl_role: {role}, then run `raftctl member add {name}`"
             return Refusal(Reason.INVALID_ROLE, text, name, hint)
         if role is MemberRole.DATA:
@@ -225,11 +225,11 @@ class Membership:
         if name in state.locked:
             if lifted := self.admit(state, view, name):
                 return msgspec.structs.replace(lifted, by=by)
-            text = f"{name} is not allowed to replicate yet: {report.note or 'its MySQL account is still locked'}"
+            text = f"{name} is not allowed to replicate yet: its MySQL account is locked{_note(report.note)}"
             return [Refusal(Reason.LOCKED_OUT, text, name)]
         if _follows(state, view, name):
             return []
-        text = f"{name} does not replicate: {report.note or 'it is starting'}"
+        text = f"{name} does not replicate{_note(report.note)}"
         return [Refusal(Reason.NOT_REPLICATING, text, name, _rebuild_hint(state, name))]
 
     # --- plans for people ------------------------------------------------------------------------------
@@ -384,9 +384,7 @@ def _needed_for_quorum(state: ClusterState, view: ClusterView, name: str) -> Ref
     if not rest or len(there) >= needed:
         return None
     gone = ", ".join(voter for voter in rest if voter not in there)
-    text = (
-        f"without {name} only {len(there)} of {len(rest)} voters would answer, {needed} are needed: {gone} is missing"
-    )
+    text = f"without {name} only {len(there)} of {len(rest)} voters would answer, {needed} are needed (missing: {gone})"
     return Refusal(Reason.WOULD_LOSE_QUORUM, text, name, f"bring {gone} back, or remove {gone} first")
 
 
@@ -396,8 +394,9 @@ def _silent(state: ClusterState, view: ClusterView, name: str) -> Refusal | None
             Reason.NOT_REPORTING, f"{name}'s controller does not report", name, "start it, or read its log on the host"
         )
     if view.up(state, name) is None and not _is_rebuilding(view, name):
-        hint = "start it, or read its error log"
-        return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {name} does not answer", name, hint)
+        stall = disk_stall(view.report(state, name))
+        hint = "check that disk" if stall else "start it, or read its error log"
+        return Refusal(Reason.MYSQLD_DOWN, stall or f"mysqld of {name} does not answer", name, hint)
     return None
 
 
@@ -425,6 +424,9 @@ def _called(role: MemberRole) -> str:
     return "a witness, without MySQL" if role is MemberRole.WITNESS else f"a member with the role {role}"
 
 
+def _note(note: str) -> str:
+    return f'. Its controller reports "{note}"' if note else ""
+
+
 def _warning(voters: int) -> str:
-    failures = (voters - 1) // 2
-    return "" if voters % 2 else f" ({voters} voters tolerate {failures} failure(s), the same as {voters - 1} voters)"
+    return "" if voters % 2 else f" ({voters} voters tolerate no more failures than {voters - 1})"

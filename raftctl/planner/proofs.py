@@ -52,7 +52,7 @@ class Proofs(msgspec.Struct, frozen=True):
         return self if session == self.session else Proofs(session=session)
 
     def in_epoch(self, epoch: int) -> Proofs:
-        """Return a copy without `primary_executed` if there has been a change of primary."""
+        """Forget the primary's GTIDs if they are from before `epoch`, the latest change of primary."""
         return self if epoch == self.asked_epoch else replace(self, asked_epoch=epoch, primary_executed=None)
 
     def done(self, action: Action, epoch: int, answer: Answer = None) -> Proofs:

@@ -8,7 +8,7 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState, Pause, Phase
 
 
 class Reason(enum.StrEnum):
@@ -71,6 +71,10 @@ def not_now(state: ClusterState) -> Refusal | None:
     if not state.primary:
         return Refusal(Reason.CHANGE_UNDER_WAY, f"a {state.phase.value} is in progress")
     return None
+
+
+def paused_text(pause: Pause) -> str:
+    return "automatic failover is paused" + (f": {pause.reason}" if pause.reason else "")
 
 
 def unknown_target(state: ClusterState, target: str) -> Refusal | None:

@@ -47,9 +47,9 @@ class StalledCommits:
         return self._since is not None and now - self._since >= self._patience
 
     def acks_flushed(self, now: float) -> None:
-        """Record an attempt to release the waiting commits. Double the delay between attempts.
+        """Record that an empty transaction was sent to release the waiting commits.
 
-        Each attempt commits an empty transaction. If that commit hangs too, one more session waits in mysqld."""
+        The next attempt comes after twice the delay, because each failed attempt leaves one more session hanging."""
         self.replica_connected = False
         self._patience = min(2 * self._patience, FLUSH_AFTER_SECONDS_MAX)
         self._since = now if self._since is not None else None

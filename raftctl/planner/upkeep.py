@@ -12,7 +12,7 @@ from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
-from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.view import ClusterView, has_writes_to_save
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
@@ -41,7 +41,7 @@ def _repair(
         return None
     primary = view.report(state, state.primary)
     if primary and primary.damage:
-        why = f"InnoDB of {state.primary} reports damaged data: {primary.damage}"
+        why = f"InnoDB of {state.primary} reports damaged data ({primary.damage})"
         then = f", then `raftctl member rebuild {state.primary}`"
         return replace_primary(state, view, rules, Reason.DAMAGED_DATA, why, then=then, pause=AGAIN_SECONDS)
     refusals: list[Refusal] = []
@@ -75,16 +75,13 @@ def replace_primary(
     `pause`: seconds to wait after the last state change, because each failed switchover interrupts clients."""
     name = state.primary
     if state.paused is not None:
-        return [Refusal(Reason.PAUSED, f"{why}; automatic failover is paused: {state.paused.reason}", name)]
+        return [Refusal(Reason.PAUSED, f"{why}; {paused_text(state.paused)}", name)]
     if not state.settings.failover_automatic:
         text = f"{why}; failover.automatic is false: run `raftctl switchover`{then}"
         return [Refusal(Reason.AUTOMATIC_OFF, text, name)]
     if view.version_seconds < pause:
-        return [
-            Refusal(
-                Reason.COOLDOWN, f"{why}; a switchover begins when the cluster has not changed for {pause:g} s", name
-            )
-        ]
+        text = f"{why}; a switchover begins when the cluster has not changed for {pause:g} s"
+        return [Refusal(Reason.COOLDOWN, text, name)]
     decided = rules.request_switchover(state, view, by="raftctl")
     if isinstance(decided, BeginSwitchover):
         return msgspec.structs.replace(decided, why=why)

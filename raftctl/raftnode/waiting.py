@@ -22,7 +22,9 @@ class ProposalLost(RaftctlError):
     """Another entry was committed in place of the proposal, which never took effect."""
 
     def __init__(self, index: int) -> None:
-        super().__init__(f"another entry was committed at index {index}", hint="propose it again")
+        super().__init__(
+            f"the leader changed, so the change was not made (Raft log index {index})", hint="propose it again"
+        )
 
 
 class Proposals:

@@ -196,7 +196,7 @@ class Wal:
     def _check_identity(self, found: FileHeader) -> None:
         mine = self._header
         if found.version != mine.version:
-            raise LogIdentityError(f"{self._path} has format {found.version}, this raftctl reads {mine.version}")
+            raise LogIdentityError(f"{self._path} has format {found.version}, but this raftctl reads {mine.version}")
         if (found.cluster_id, found.node_id) != (mine.cluster_id, mine.node_id):
             raise LogIdentityError(
                 f"{self._path} belongs to node {found.node_id!r} of cluster {found.cluster_id!r}, "

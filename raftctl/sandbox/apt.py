@@ -56,7 +56,7 @@ def sources() -> list[AptSource]:
     unstable: first from the machine's own mirror, then from deb.debian.org. Raises HostError without apt."""
     if shutil.which("apt-get") is None or shutil.which("dpkg") is None:
         raise HostError(
-            "no MySQL server is on PATH, and there is no apt here to fetch one",
+            "no suitable MySQL server is on PATH, and there is no apt here to fetch one",
             hint="install MySQL 8.0.26 or later (mysqld and mysql) and run this again",
         )
     try:
@@ -131,7 +131,7 @@ class PrivateApt:
         """Fetch the package lists. Raises HostError only if none could be fetched."""
         result = _run(["apt-get", "update"], _UPDATE_TIMEOUT_S, self._environment)
         if not any((self._directory / "lists").glob("*Packages*")):
-            what = f"cannot read the package lists of {self._source.name}"
+            what = f"apt cannot read the package lists of {self._source.name}"
             raise HostError(f"{what}: {_first_error(result.stderr)}", hint=_NETWORK_HINT)
 
     def resolve(self, packages: Sequence[str]) -> list[Package]:
@@ -210,5 +210,5 @@ def _first_error(output: str) -> str:
     for marks in (("E:", "Err:", "dpkg"), ("W: Failed",)):
         for line in lines:
             if line.startswith(marks):
-                return line
+                return re.sub(r"^[EW]: ", "", line)
     return lines[-1] if lines else "no output"

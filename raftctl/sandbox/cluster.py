@@ -139,7 +139,7 @@ class Sandbox(AnySandbox):
 
     def _require_network(self) -> NamespaceNetwork:
         if self._network is None:
-            raise UsageError("partitions need network namespaces", hint="create the sandbox with --network netns")
+            raise UsageError("partitions need network namespaces", hint="create a new sandbox with --network netns")
         return self._network
 
 
@@ -178,14 +178,15 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
         if existing.shape != shape:
             raise UsageError(
                 f"{directory} already contains a sandbox with other hosts or settings",
-                hint=f"use the same flags as before, or remove it first: `raftctl sandbox down {directory} --purge`",
+                hint=f"use --nodes {existing.shape.nodes} --witnesses {existing.shape.witnesses} and the other flags "
+                f"as before, or remove the sandbox first: `raftctl sandbox down {directory} --purge`",
             )
         return _sandbox(directory, existing)
     layout = layouts.plan(directory, shape)
     # refuse a wrong setting before writing anything
     parse_inventory(layouts.inventory(directory, layout).encode(), directory / "inventory.yaml")
     if complaint := even_number(len(layout.members)):
-        raise UsageError(f"a new cluster cannot have {complaint}", hint=f"add --witnesses {shape.witnesses + 1}")
+        raise UsageError(f"a new cluster cannot have {complaint}", hint=f"use --witnesses {shape.witnesses + 1}")
     sandbox = _sandbox(directory, layout)
     layouts.save(directory, layout)
     return sandbox
@@ -205,7 +206,7 @@ def exclusive(directory: Path) -> Iterator[None]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise HostError(f"another `sandbox up` or `down` is using {directory}", hint="wait until it ends") from None
+            raise HostError(f"another sandbox command is using {directory}", hint="wait until it ends") from None
         yield
     finally:
         os.close(descriptor)

@@ -67,7 +67,7 @@ class ContainerSandbox(AnySandbox):
         while any(host.attempt(["systemctl", "is-active", unit]).status for unit in units):
             if time.monotonic() > deadline:
                 raise HostError(
-                    f"{host.name} does not start: not all of {', '.join(units)} are running",
+                    f"{host.name} does not start: {' or '.join(units)} is not running after {_START_S:.0f} s",
                     hint=f"see `docker exec {host.container} journalctl -b`",
                 )
             time.sleep(_POLL_S)

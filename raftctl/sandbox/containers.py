@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import io
+import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -179,7 +180,7 @@ class ContainerHost:
         Raises HostError if it fails."""
         outcome = self.attempt(argv, timeout)
         if outcome.status != 0:
-            raise HostError(f"{self.name}: {argv[0]} failed: {outcome.last_error or outcome.status}")
+            raise HostError(f"{self.name}: {argv[0]} failed: " + (outcome.last_error or f"status {outcome.status}"))
         return outcome.stdout
 
     def _do(self, what: str, action: Callable[[Container], Any]) -> None:
@@ -210,6 +211,6 @@ def _translated(what: str) -> Iterator[None]:
         yield
     except (docker.errors.DockerException, requests.exceptions.RequestException) as error:
         lines = str(getattr(error, "explanation", "") or error).strip().splitlines()
-        raise HostError(
-            f"{what}: {lines[-1] if lines else type(error).__name__}", hint="see `docker info`, or use --driver local"
-        ) from None
+        why = lines[-1] if lines else type(error).__name__
+        why = re.sub(r".*Error\(\d+, '([^']+)'\).*", r"cannot talk to Docker (\1)", why)  # the repr of an OSError
+        raise HostError(f"{what}: {why}", hint="see `docker info`, or create a sandbox with --driver local") from None

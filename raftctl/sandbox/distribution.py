@@ -31,6 +31,7 @@ _PACKAGE_SETS = (
     (("mysql-server-core-8.0", "mysql-client-core-8.0"), ("mysql-server-8.0",)),
 )
 _UNWANTED = re.compile(r"perl|libperl|gcc-|openssl-provider")  # for scripts and old ciphers that raftctl does not use
+_BY_HAND = "install MySQL 8.0.26 or later by hand, and run this again"
 _INITIALIZE_TIMEOUT_S = 180.0
 _PROBE_TIMEOUT_S = 30.0
 
@@ -172,8 +173,8 @@ def _fetch(cache: Path, progress: Progress) -> MySQLDistribution:
                 continue
             if packages:
                 return _install(cache, source, apt, packages, progress)
-            failures.append(HostError(f"{source.name} has no MySQL server", hint="install MySQL by hand"))
-    raise HostError(f"no MySQL server is on PATH, and none can be fetched: {failures[-1]}", hint=failures[-1].hint)
+            failures.append(HostError(f"apt finds none in {source.name}", hint=_BY_HAND))
+    raise HostError(f"no suitable MySQL server is on PATH, and {failures[-1]}", hint=failures[-1].hint)
 
 
 def _choose_packages(apt: PrivateApt) -> list[Package]:
@@ -214,14 +215,14 @@ def _describe(root: Path, *, origin: str, installed_at: Path | None = None) -> M
     libraries = [path for pattern in ("usr/lib/*-linux-gnu*", "lib/*-linux-gnu*") for path in root.glob(pattern)]
     loader = next((found for path in libraries for found in path.glob("ld-linux*.so.*")), None)
     if loader is None:
-        raise HostError(f"{origin} cannot run here: the packages contain no dynamic loader (ld-linux)")
+        raise HostError("cannot run the downloaded MySQL: the download lacks the C library's ld-linux", hint=_BY_HAND)
     private = [path / "mysql" / "private" for path in libraries if (path / "mysql" / "private").is_dir()]
     library_path = ":".join(str(final / path.relative_to(root)) for path in [*libraries, *private])
     run = (str(final / loader.relative_to(root)), "--library-path", library_path)
     runnable_now = (str(loader), "--library-path", ":".join(map(str, [*libraries, *private])))
     version = version_of([*runnable_now, str(root / "usr/sbin/mysqld")])
     if version is None:
-        raise HostError(f"{origin} does not run here", hint="install MySQL 8.0.26 or later by hand")
+        raise HostError("the downloaded mysqld does not run here, or its version is not supported", hint=_BY_HAND)
     share = final / "usr/share/mysql"
     return MySQLDistribution(
         version=version,
@@ -251,7 +252,8 @@ def _initialize_with_mysqld(distribution: MySQLDistribution, datadir: Path) -> N
             command, capture_output=True, text=True, timeout=_INITIALIZE_TIMEOUT_S, check=False, cwd="/"
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise HostError(f"mysqld cannot initialise {datadir}: {error}") from error
+        why = error.strerror if isinstance(error, OSError) else f"it did not finish within {error.timeout:.0f} s"
+        raise HostError(f"mysqld cannot initialise {datadir}: {why}") from error
     if result.returncode != 0:
         lines = [line for line in result.stderr.splitlines() if "[ERROR]" in line] or result.stderr.splitlines()
         raise HostError(f"mysqld cannot initialise {datadir}: {lines[0] if lines else 'no output'}")

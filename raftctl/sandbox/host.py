@@ -125,7 +125,7 @@ class SandboxHost:
             for process in held:
                 process.send(signal.SIGKILL)
                 dying[process.pid] = process
-            _pause(deadline, f"processes {[process.pid for process in held]} of {self.name} survive SIGKILL")
+            _pause(deadline, f"processes of {self.name} survive SIGKILL: pid {', '.join(str(p.pid) for p in held)}")
         # Wait for each one: a dying process loses its environment, so `_held` misses it while its files are still open.
         for process in dying.values():
             process.kill(timeout=max(0.0, deadline - time.monotonic()))
@@ -136,7 +136,7 @@ class SandboxHost:
         while running := [process for process in self._held() if _state(process.pid)[0] not in _STOPPED]:
             for process in running:
                 process.send(signal.SIGSTOP)
-            _pause(deadline, f"processes {[process.pid for process in running]} of {self.name} do not stop")
+            _pause(deadline, f"processes of {self.name} do not freeze: pid {', '.join(str(p.pid) for p in running)}")
 
     def thaw(self) -> None:
         for process in self._held():

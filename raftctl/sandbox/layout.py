@@ -131,7 +131,7 @@ def plan(directory: Path, shape: Shape) -> Layout:
         )
     if not shape.image and len(os.fsencode(f"{directory}{_LONGEST_SOCKET}")) > SOCKET_PATH_BYTES_MAX:
         raise UsageError(
-            f"{directory} is too long: unix sockets below it would need more than {SOCKET_PATH_BYTES_MAX} bytes",
+            f"{directory} is too long: the paths of unix sockets in it would exceed {SOCKET_PATH_BYTES_MAX} bytes",
             hint="choose a directory with a shorter path",
         )
     tag = hashlib.sha256(os.fsencode(directory)).hexdigest()[:6]
@@ -153,9 +153,9 @@ def load(directory: Path) -> Layout:
         return msgspec.json.decode((directory / _FILE).read_bytes(), type=Layout)
     except FileNotFoundError:
         raise UsageError(f"{directory} is not a sandbox", hint=f"create it: `raftctl sandbox up {directory}`") from None
-
     except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise UsageError(f"cannot read {directory / _FILE}: {error}") from None
+        why = error.strerror if isinstance(error, OSError) else f"the file is damaged ({error})"
+        raise UsageError(f"cannot read {directory / _FILE}: {why}") from None
 
 
 def save(directory: Path, layout: Layout) -> None:
@@ -218,6 +218,6 @@ def _nested(settings: Mapping[str, str]) -> dict[str, Any]:
         for section in sections:
             target = target.setdefault(section, {})
             if not isinstance(target, dict):
-                raise UsageError(f"--set {key}: {section} already has a value, so it cannot have subkeys")
+                raise UsageError(f"--set {key} conflicts with the value given for `{section}`", hint="omit one of them")
         target[last] = parse_yaml(value.encode(), name=f"--set {key}")
     return result

@@ -195,11 +195,13 @@ def _ip(*arguments: str) -> str:
     command = ["ip", *arguments]
     try:
         result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_S, check=False)
+    except FileNotFoundError:
+        raise HostError("the program `ip` is missing", hint="install iproute2") from None
     except subprocess.TimeoutExpired:
         raise HostError(f"`{' '.join(command)}` took more than {_DEADLINE_S:.0f} s") from None
     if result.returncode != 0:
         raise HostError(
             f"`{' '.join(command)}` failed: {result.stderr.strip()}",
-            hint="network namespaces do not work here: use --network loopback",
+            hint="if network namespaces do not work here, use --network loopback",
         )
     return result.stdout

@@ -294,7 +294,7 @@ def test_the_survivor_fails_while_the_logs_change(stage: Stage, monkeypatch: pyt
         plan = judge_force(rules, members, probes, survivors=[survivor], may_fence=True)
         assert isinstance(plan, ForcePlan), plan
         monkeypatch.setattr(force, "run_on_host", lose_power)
-        with pytest.raises(HostError, match="stay stopped"):
+        with pytest.raises(HostError, match="the controller stays stopped"):
             force.force(inventory, plan, by="somebody", progress=print)
         for member in others:
             with pytest.raises(HostError, match="masked"):

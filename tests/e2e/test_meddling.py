@@ -195,7 +195,7 @@ def test_replicas_that_can_apply_nothing_more_do_not_replace_the_primary(stage: 
         conn.execute(f"INSERT INTO {stage.database}.apart VALUES (1, 1)")
         conn.execute("SET SESSION sql_log_bin = 1")
         conn.execute(f"UPDATE {stage.database}.apart SET n = 2")
-    why = "cannot apply what they received"
+    why = "cannot apply the received transactions"
     wait_until(lambda: why in stage.raftctl("explain", primary).stdout, what="the leader knows it", timeout=30)
     stage.sandbox.kill(primary, Target.MYSQLD, restart=False)
     stage.wait(lambda s: any(why in i.text for i in s.issues), "status says why it waits")

@@ -186,11 +186,11 @@ def test_mysqlds_without_any_controller():
 
 def test_mysqlds_alone_say_nothing_about_the_quorum():
     answers: dict[str, Answer] = {"db1": DirectAnswer(mysql=primary_mysqld(), error=NOT_ASKED)}
-    answers["db2"] = f"{NOT_ASKED}; MySQL: {REFUSED}"
+    answers["db2"] = f"{NOT_ASKED}. MySQL gives no status: {REFUSED}"
     answers["w1"] = NOT_ASKED
     found = status(answers)
     assert codes(found) == {(None, "quorum-unknown"), ("db2", "member-unreachable")}
-    assert found.issues[1].text == f"MySQL: {REFUSED}"
+    assert found.issues[1].text == f"MySQL gives no status: {REFUSED}"
     assert found.health is Health.DEGRADED
     answers["db1"] = DirectAnswer(mysql=replica_mysqld(name="db1"), error=NOT_ASKED)
     assert status(answers).health is Health.CRITICAL, "no mysqld is writable"
@@ -450,7 +450,7 @@ def test_an_authority_that_expires_soon_is_one_issue_for_all():
         answers[name] = replace(answers[name], certificate=certificate)
     found = status(answers)
     assert [(i.code, i.member) for i in found.issues] == [("certificate-expires", None)]
-    assert "authority expires in 80 days: `raftctl rotate certificates --authority`" in found.issues[0].text
+    assert "authority expires in 80 days. Run: raftctl rotate certificates --authority" in found.issues[0].text
 
 
 def test_two_forced_memberships_of_one_number_are_critical():

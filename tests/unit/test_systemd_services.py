@@ -107,3 +107,8 @@ def test_run_here_has_a_deadline() -> None:
         run_here(["sleep", "100"], 0.1)
     with pytest.raises(HostError, match="cannot run no-such-program"):
         run_here(["no-such-program"], 5)
+
+
+def test_the_error_of_a_remote_raftctl_is_its_cause_and_not_its_hint() -> None:
+    failed = CommandResult(1, b"", b"starting\nerror: cannot write the log\nhint: run it again\n")
+    assert failed.last_error == "cannot write the log"

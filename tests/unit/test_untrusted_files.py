@@ -102,5 +102,5 @@ def test_acting_as_another_user_the_kernel_refuses_what_that_user_may_not_do(tmp
     with pytest.raises(PermissionError), untrusted_files.acting_as(65534):
         (closed / "f").unlink()
     assert (os.geteuid(), os.getegid(), os.getgroups()) == before
-    with pytest.raises(PermissionError, match="no user 4000000000"), untrusted_files.acting_as(4000000000):
+    with pytest.raises(PermissionError, match="no user with uid 4000000000"), untrusted_files.acting_as(4000000000):
         pass

@@ -17,7 +17,7 @@ CLOCK_BEHIND_SECONDS_MAX: Final = 12 * 3600.0
 FREE_BYTES_MIN: Final = 64 << 20  # for raftctl, its log, and mysqld's own files at the start
 FREE_BYTES_ADVISED: Final = 1 << 30
 FREE_SHARE_ADVISED: Final = 0.05
-_CLOCK_FIX: Final = "synchronise it with chrony or systemd-timesyncd"
+_CLOCK_FIX: Final = "synchronise the clock with chrony or systemd-timesyncd"
 _DISK_FIX: Final = "free some space there, or use a larger disk"
 
 
@@ -27,7 +27,7 @@ def check_hosts(facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
     largest = max(((_data_bytes(found), name) for name, found in facts.items()), default=(0, ""))
     for name, found in facts.items():
         if found.measures_error:
-            yield warning(name, "clock", found.measures_error, "install python3 on the host")
+            yield warning(name, "clock", found.measures_error, "check that python3 is installed and works there")
         if found.measures is None:
             continue
         yield _clock(name, found.measures.clock, _median(clocks))
@@ -43,9 +43,9 @@ def _clock(host: str, clock: ClockOffset, median: ClockOffset) -> Finding:
         return failure(host, "clock", f"{what}: certificates created here are not valid there yet", _CLOCK_FIX)
     ahead, behind = clock.least - median.most, median.least - clock.most
     if max(ahead, behind) >= CLOCKS_APART_SECONDS:
-        what = f"at least {ahead:.1f} s ahead" if ahead > 0 else f"at least {behind:.1f} s behind"
+        what = f"at least {ahead:.1f} s ahead of" if ahead > 0 else f"at least {behind:.1f} s behind"
         why = "history, logs and lag will be misleading"
-        return warning(host, "clock", f"its clock is {what}: {why}", _CLOCK_FIX)
+        return warning(host, "clock", f"its clock is {what} the other hosts' clocks, so {why}", _CLOCK_FIX)
     apart = max(clock.most - median.least, median.most - clock.least)
     return passed(host, "clock", f"at most {apart:.1f} s from the other hosts' clocks")
 

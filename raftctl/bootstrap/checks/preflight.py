@@ -201,8 +201,8 @@ def _ownership(host: InventoryHost, found: HostFacts, secrets: Secrets) -> Itera
             host.name,
             "controller",
             f"its controller is in the cluster {found.config.cluster}, but your credentials are for another cluster",
-            "copy the .raftctl directory from the machine that bootstrapped it, or remove that controller first: "
-            "playbooks/uninstall.yml",
+            "copy the .raftctl directory from the machine that bootstrapped that cluster, or remove the controller "
+            "with playbooks/uninstall.yml",
         )
 
 
@@ -212,7 +212,8 @@ def _explain_login(host: InventoryHost, found: HostFacts) -> tuple[str, str]:
     fix = found.mysql_hint or f"is mysqld running, and is its socket {host.mysql_socket}?"
     if found.mysql_bound and found.platform is not None:
         option = f"bind_address = {found.mysql_bound} in {found.platform.option_file}"
-        fix += f" mysqld has {option}. It cannot start if the host lacks that address: see docs/membership.md"
+        fix += "" if fix.endswith("?") else "."
+        fix += f" With {option}, mysqld cannot start if the host lacks that address: see docs/membership.md"
     return found.mysql_error, fix
 
 
@@ -238,7 +239,7 @@ def _new_settings(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) ->
     what = f"bootstrap sets {', '.join(wrong)} and restarts mysqld"
     if not in_use(mysql):
         return passed(host.name, "settings", what)
-    fix = "its clients lose their connections once; to avoid the restart, set these yourself before"
+    fix = "clients lose their connections once. To avoid the restart, make these settings yourself first"
     return warning(host.name, "settings", what, fix)
 
 
@@ -279,7 +280,7 @@ def _settings(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
         report = failure if setting.name in REQUIRED_SETTINGS else warning
         actual = mysql.variables.get(setting.name) or "unknown"
         expected = "ON" if setting.name == "log_bin" else setting.value
-        what = f"{setting.name} is {actual}, must be {expected}: {setting.why}"
+        what = f"{setting.name} is {actual}, but must be {expected}, so that {setting.why}"
         yield report(host.name, "settings", what, _SETTING_FIX)
 
 
@@ -311,7 +312,7 @@ def _plugins(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> Iter
     required = ({} if mysql.group is not None else REQUIRED_PLUGINS) | (GROUP_PLUGINS if in_group else {})
     missing = [plugin for plugin in required if plugin not in mysql.plugins]
     if missing:
-        fix = f"plugin_load_add = '{';'.join(required.values())}' in the option file of mysqld"
+        fix = f"set plugin_load_add = '{';'.join(required.values())}' in the option file, then restart mysqld"
         yield failure(host.name, "plugins", f"not loaded: {', '.join(missing)}", fix)
 
 
@@ -323,7 +324,7 @@ def _former_plugins(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding
     if former := sorted(FORMER_PLUGINS & mysql.plugins):
         fix = "; ".join(f"UNINSTALL PLUGIN {name}" for name in former)
         what = f"{', '.join(former)}: the old semi-sync plugins prevent the new ones from loading"
-        yield failure(host.name, "plugins", what, f"{fix}; and remove rpl_semi_sync_* from the option files")
+        yield failure(host.name, "plugins", what, f"run {fix}. Then remove rpl_semi_sync_* from the option files")
 
 
 def _port(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
@@ -359,7 +360,7 @@ def _network(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
         yield failure(host.name, "network", "mysqld offers no TLS, which replication needs", fix)
     elif not mysql.verifiable:
         what = "replicas cannot verify mysqld's certificate: it has expired, or ssl_ca lacks its issuer"
-        yield failure(host.name, "network", what, "renew it and run ALTER INSTANCE RELOAD TLS")
+        yield failure(host.name, "network", what, "renew it or correct ssl_ca, then run ALTER INSTANCE RELOAD TLS")
 
 
 def _login(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:

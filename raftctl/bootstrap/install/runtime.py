@@ -216,7 +216,7 @@ def _fetch(target: TargetPython, directory: Path) -> None:
     try:
         done = subprocess.run(command, env=environment, capture_output=True, timeout=_PIP_SECONDS, check=False)
     except subprocess.TimeoutExpired:
-        raise HostError(f"pip did not finish within {_PIP_SECONDS:g} s") from None
+        raise HostError(f"pip did not download raftctl's libraries within {_PIP_SECONDS:g} s") from None
     if done.returncode != 0:
         lines = done.stderr.decode(errors="replace").strip().splitlines()
         said = [line.removeprefix("ERROR: ") for line in lines if line.startswith("ERROR: ")] or lines or ["pip failed"]

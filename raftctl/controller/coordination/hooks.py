@@ -57,7 +57,7 @@ class Hooks:
         Return its exit status, and one line that says how it ended. The status is -1 if the program could not be
         started or ran too long."""
         status, outcome = await _outcome(program, _environment(event, state) | dict(about), self.timeout)
-        logger.info("hook %s: %s: %s", event, program, outcome)
+        logger.info("hook %s (%s): %s", event, program, outcome)
         return status, outcome
 
     async def _after_promote(self, program: str, state: ClusterState) -> None:

@@ -176,13 +176,13 @@ class Leader:
                 self._raft.hand_over(verdict.successors)
         except (NotLeader, ProposalLost, TimeoutError) as error:
             # The next round decides again, here or on another leader.
-            logger.info("decision not committed: %s", error or type(error).__name__)
+            logger.info("decision not committed: %s", str(error) or "no majority answered in time")
 
     async def _propose(self, command: AnyCommand) -> None:
         logger.info("propose: %s", command)
         outcome = await self._log.propose(command)
         if not outcome.applied:
-            logger.info("rejected: %s", outcome.rejection)
+            logger.info("the cluster rejected the proposal (%s)", outcome.rejection)
         self._wake.set()
 
     async def _reshape(self, wanted: Reshape) -> None:
@@ -192,7 +192,7 @@ class Leader:
         except ChangeRefused as error:
             self.refusals += (Refusal(Reason.RAFT_REFUSED, str(error)),)
             return
-        logger.info("Raft's configuration is now %s", wanted)
+        logger.info("Raft's voters: %s; learners: %s", ", ".join(wanted.voters), ", ".join(wanted.learners) or "none")
         self._wake.set()
 
     async def _record_refusals(self, refusals: tuple[Refusal, ...]) -> None:
@@ -200,7 +200,7 @@ class Leader:
         self.refusals = refusals
         for refusal in refusals:
             if refusal not in before:
-                logger.warning("waiting: %s: %s", refusal.reason.value, refusal.text)
+                logger.warning("waiting: %s (%s)", refusal.text, refusal.reason.value)
         state = self._log.state
         for refusal in refusals:
             key = (refusal.reason, state.epoch)

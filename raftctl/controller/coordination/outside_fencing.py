@@ -80,7 +80,7 @@ class OutsideFence:
             status, outcome = await self.hooks.run("fence", program, state, about)
             fenced, detail["hook"] = status == 0, outcome
         why = f"{'fenced' if fenced else 'not reached'}: {outcome}"
-        logger.warning("tried to fence %s from another host: %s", member.name, why)
+        logger.warning("tried to fence %s from another host; %s", member.name, why)
         self.history.add("fence-from-outside", why, epoch=state.epoch, member=member.name, detail=detail)
 
     async def _through_others(self, state: ClusterState) -> tuple[str, bool]:

@@ -25,8 +25,8 @@ FILE: Final = "errant.json"
 FIRST_SECONDS: Final = 2.0  # compare soon after the start: nobody compared GTIDs while the controller was down
 COMPARE_SECONDS: Final = 30.0
 _FIX: Final = (
-    "it cannot be promoted. Rebuild it. Or, if the transactions are harmless, commit empty ones with the same GTIDs on"
-    " the primary (SET gtid_next)"
+    "This member cannot be promoted. Rebuild it. Or, if the transactions are harmless, commit empty ones with the same"
+    " GTIDs on the primary (SET gtid_next)"
 )
 
 
@@ -86,7 +86,7 @@ class ErrantWatch:
         except OSError as error:
             logger.warning("cannot write %s: %s", self._file, error)
         if errant:
-            why = f"{errant.count()} transactions that {primary} lacks: {errant}; {_FIX}"
+            why = f"{errant.count()} transactions that {primary} lacks: {errant}. {_FIX}"
             self.context.history.add("errant-transactions", why)
         else:
             self.context.history.add("errant-transactions-gone", "")

@@ -45,7 +45,7 @@ class Fencer:
     async def _run(self, why: str) -> bool:
         try:
             result = await asyncio.get_running_loop().run_in_executor(self._escalation.executor, self._escalation.run)
-            logger.warning("result of fencing: %s", result)
+            logger.warning("%s", result)
             self._failures = 0 if result.fenced else self._failures + 1
             if belongs_in_history(self._failures):
                 why = f"{why}; {self._failures} attempts failed" if self._failures > 1 else why

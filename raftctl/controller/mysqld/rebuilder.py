@@ -96,9 +96,7 @@ class Rebuilder:
         executed = await loop.run_in_executor(self.acting, self.executor.executed)
         held = await self.context.held_by(donor, for_clone=True)  # ask the donor last: it continues to write
         if gone := self.context.log.state.required_gtids - held:
-            raise MySQLError(
-                f"cannot copy from {donor}: it lacks {gone.count()} transactions that the cluster must keep"
-            )
+            raise MySQLError(f"{donor} lacks {gone.count()} transactions that the cluster must keep")
         lost = executed - held
         if lost:  # the pre-start check or an earlier attempt may have saved them
             lost -= await loop.run_in_executor(self.acting, self.executor.saved)

@@ -134,4 +134,4 @@ class Rebuilding:
             return ""  # the transactions that only this member has are still being saved
         limit = STALL_SECONDS if progress.stage in _COPYING else STALL_SECONDS_LOCAL
         stalled = now - self._progress_at >= limit
-        return f"{progress.stage.lower()}: no progress for {limit:g} s" if stalled else ""
+        return f"no progress for {limit:g} s in the stage {progress.stage}" if stalled else ""

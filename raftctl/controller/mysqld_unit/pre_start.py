@@ -92,7 +92,7 @@ class PreStartCheck:
                 with _controller(self._directory) as ask:
                     self._converse(ask, files)
             except (OSError, EOFError, msgspec.DecodeError) as error:
-                self._print(f"waits: the controller does not answer: {error}")
+                self._print(f"waits: the controller does not answer ({error})")
                 time.sleep(POLL_SECONDS)
 
     def _is_open(self) -> bool:
@@ -102,7 +102,7 @@ class PreStartCheck:
             override.unlink()
             self._start(f"{override} exists")
         if not self._open and time.monotonic() >= self._deadline:
-            self._start(f"no decision within {self._seconds:g} s")
+            self._start(f"the check reached its time limit of {self._seconds:g} s")
         return self._open
 
     def _start(self, why: str) -> None:
@@ -135,12 +135,12 @@ class PreStartCheck:
                     return
                 unacknowledged.apply(binlog, cut, files)
         except unacknowledged.NotCut as error:
-            self._start(f"no transaction was removed: {error}")
+            self._start(f"no transaction was removed ({error})")
             if error.reason is not unacknowledged.NotCutReason.NOTHING_LACKS:
                 ask(AddHistory("unacknowledged-kept", str(error), {"reason": error.reason.value}))
             return
         count = cut.gtids.count()
-        self._start(f"{count} transactions were removed: {cut.gtids}; saved in {saved}")
+        self._start(f"{count} unacknowledged transactions ({cut.gtids}) were removed and saved in {saved}")
         why = f"{count} unacknowledged transactions that {compared.primary} lacks; saved in {saved}"
         ask(AddHistory("unacknowledged-removed", why, {"count": count, "gtids": str(cut.gtids), "saved": str(saved)}))
 
@@ -190,7 +190,7 @@ def _nothing_to_remove(files: unacknowledged.ServerFiles) -> str:
         with open_binlog(unacknowledged.last_file(files), owner=files.owner) as binlog:
             return "" if binlog.in_use else "it was shut down cleanly"
     except BinlogError as error:
-        return f"it has no binary log: {error}" if error.reason is Unreadable.NO_FILE else ""
+        return f"it has no binary log ({error})" if error.reason is Unreadable.NO_FILE else ""
 
 
 def _starts_read_only(files: unacknowledged.ServerFiles) -> bool:

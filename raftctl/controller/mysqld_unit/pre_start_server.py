@@ -116,7 +116,7 @@ class PreStartServer:
         try:
             held = await self.held_by(verdict.primary)
         except MySQLError as error:
-            return Wait(f"cannot get the transactions of {verdict.primary}: {error}")
+            return Wait(f"cannot get the primary's transactions ({error})")
         # During a promotion, the primary may not have applied all its required GTIDs yet.
         return Compared(primary=verdict.primary, epoch=state.epoch, held=held | state.required_gtids)
 

@@ -63,7 +63,7 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
         yield f"no switchover: {error}"
     fenced = planned.close()
     if fenced is not None:
-        yield f"mysqld was fenced: {', '.join(f'{name}: {outcome}' for name, outcome in fenced.detail().items())}"
+        yield str(fenced)
         if not fenced.fenced:
             hint = "do not stop it with SIGTERM: MySQL would report waiting commits as successful"
             raise RaftctlError("mysqld could not be fenced", hint=hint)
@@ -108,7 +108,7 @@ class _PlannedStop:
         try:
             return self._api.get(self._config.member, "/v1/member", CALL_SECONDS, MemberFacts)
         except CallError as error:
-            raise RaftctlError(f"the controller does not answer: {error}") from None
+            raise RaftctlError(f"the controller does not answer ({error})") from None
 
     def _is_closed(self) -> bool:
         """Whether mysqld is down, or is read-only and has no waiting commits."""

@@ -116,7 +116,7 @@ def load_secrets(path: str | Path) -> Secrets:
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & 0o077:
             raise UsageError(
-                f"{path}: has mode {mode:04o}, so others can read the secrets in it", hint=f"chmod 600 {path}"
+                f"{path} has mode {mode:04o}, so others can read the secrets in it", hint=f"chmod 600 {path}"
             )
         data = path.read_bytes()
     except OSError as error:

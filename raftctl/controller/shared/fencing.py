@@ -56,6 +56,10 @@ class Fenced(NamedTuple):
         outcomes = {step.name: f"{'ok' if step.ok else step.error} ({step.milliseconds} ms)" for step in self.steps}
         return {**outcomes, "killed": self.killed}
 
+    def __str__(self) -> str:
+        done = (f"{s.name} {'ok' if s.ok else f'failed ({s.error})'} in {s.milliseconds} ms" for s in self.steps)
+        return f"mysqld {'is' if self.fenced else 'is NOT'} fenced. Steps: {', '.join(done)}"
+
 
 def belongs_in_history(failures: int) -> bool:
     """Whether to record a fencing attempt: a success, or failure number 1, 2, 4, 8, ...

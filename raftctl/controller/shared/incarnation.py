@@ -54,7 +54,7 @@ def read(directory: Path) -> CurrentIncarnation:
     except FileNotFoundError:
         return CurrentIncarnation()
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise CorruptLogError(f"{path}: {error}", hint="copy this file from another host of the cluster") from None
+        raise CorruptLogError(f"{path} is damaged: {error}", hint="copy it from another host of the cluster") from None
 
 
 def log_directory(directory: Path, incarnation: int) -> Path:

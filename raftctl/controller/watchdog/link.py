@@ -105,7 +105,7 @@ class WatchdogLink:
         self.secrets = ""
         try:
             found = await asyncio.to_thread(self._restarter.restart, silent_pid=self._pid, timeout=CALL_SECONDS)
-            logger.warning("restarting the watchdog, which did not answer (%s)", found or "still starting")
+            logger.warning("the watchdog %s", f"{found}; started it again" if found else "does not answer yet")
         except HostError as error:
             if not self._lost:
                 logger.warning("cannot restart the watchdog: %s", error)

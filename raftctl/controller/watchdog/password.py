@@ -28,7 +28,7 @@ class WatchdogPassword:
         self._stamp, self._known = (0, 0), (Secret(""), "")
         self._complaint = self._refresh()
         if self._complaint:
-            logger.error("cannot log in to mysqld yet: cannot read %s: %s", path, self._complaint)
+            logger.error("cannot log in to mysqld yet: cannot read %s (%s)", path, self._complaint)
 
     def current(self) -> Secret:
         return self._known[0]
@@ -47,7 +47,7 @@ class WatchdogPassword:
             time.sleep(WATCH_SECONDS)
             before, self._complaint = self._complaint, self._refresh()
             if self._complaint not in ("", before):
-                logger.warning("the current password stays in use: cannot read %s: %s", self._path, self._complaint)
+                logger.warning("the current password stays in use: cannot read %s (%s)", self._path, self._complaint)
 
     def _refresh(self) -> str:
         """Read the file if it has changed. Return the kind of error, "" if there is none."""
@@ -56,7 +56,7 @@ class WatchdogPassword:
                 self._stamp, self._known = self._read()
                 logger.info("loaded the secrets file (fingerprint %s)", self.secrets)
         except (OSError, ValueError) as error:
-            return type(error).__name__  # the error's text could contain a secret
+            return getattr(error, "strerror", "") or "the file is damaged"  # str(error) could contain a secret
         return ""
 
     def _read(self) -> tuple[tuple[int, int], tuple[Secret, str]]:

@@ -193,7 +193,7 @@ class Watchdog:
         try:
             last.result()
         except OSError as error:  # no free descriptor or no space: the task is repeated
-            logger.warning("the %s failed and will be retried: %s", worker, error)
+            logger.warning("a background task (%s) failed and will be retried: %s", worker, error)
         return True
 
     # --- the controller --------------------------------------------------------------------------------
@@ -242,7 +242,7 @@ class Watchdog:
             logger.warning("the controller does not answer, and cannot be restarted: %s", error)
             return
         if found:
-            logger.warning("restarted the controller, which did not answer (%s)", found)
+            logger.warning("the controller %s; started it again", found)
 
     # --- mysqld ----------------------------------------------------------------------------------------
 
@@ -251,7 +251,7 @@ class Watchdog:
             return
         logger.warning("fencing mysqld: %s", why)
         fenced = self._escalation.run()
-        logger.warning("result of fencing: %s", fenced)
+        logger.warning("%s", fenced)
         if fenced.fenced:
             self._watch.fenced(now)
         self._failures = 0 if fenced.fenced else self._failures + 1
@@ -312,7 +312,7 @@ class WatchdogSettings:
 def main(settings: WatchdogSettings) -> None:
     """Run the watchdog until it is killed. Raises OSError if it cannot listen."""
     os.umask(0o077)
-    log_to_stderr(f"watchdog of {settings.node}")
+    log_to_stderr(f"watchdog of {settings.node}:")
     stay_in_memory()
     password = WatchdogPassword(Path(settings.secrets_file), ADMIN_USER)
     password.watch()

@@ -31,7 +31,7 @@ def explain_loss(state: ClusterState, view: ClusterView, member: str, *, leader:
     voters, left, needed = votes_without(state, view, member)
     before = []
     if left < needed:
-        before.append(f"the controllers have no majority, {left} of {voters}: MySQL's group works without them")
+        before.append(f"the controllers have no majority ({left} of {voters}), but MySQL's group works without them")
     elif member == leader:
         before.append(f"{member} leads the controllers: another one is elected, within about a second")
     role = "primary" if member == state.primary else state.members[member].role.value
@@ -54,7 +54,7 @@ def _blocked(
     state: ClusterState, after: ClusterView, member: str, role: str, before: list[str], *, may_decide: bool
 ) -> Explanation:
     """Explain what happens if `member` fails and the MySQL group then has no majority."""
-    before = [*before, "the group has no majority without it: writes wait"]
+    before = [*before, f"the group has no majority without {member}: writes wait"]
     decided = decide(state, after)
     if may_decide and isinstance(decided.command, BeginFailover) and decided.command.target:
         target = decided.command.target

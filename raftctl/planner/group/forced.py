@@ -93,7 +93,8 @@ def explain_missing(state: ClusterState, view: ClusterView, missing: Collection[
 
 def explain_damaged(state: ClusterState, complete: Collection[str]) -> str:
     """Return advice for the operator when only damaged members have all transactions."""
-    return f"only {', '.join(complete)} has all transactions, but InnoDB reports damaged data there{choose_data(state)}"
+    names, has = ", ".join(complete), "has" if len(complete) == 1 else "have"
+    return f"only {names} {has} all transactions, but InnoDB reports damaged data there{choose_data(state)}"
 
 
 def explain_diverged(state: ClusterState, held: Mapping[str, GTIDSet]) -> str:

@@ -27,7 +27,7 @@ from raftctl.planner.group.forced import explain_damaged, explain_diverged, expl
 from raftctl.planner.group.membership import admit, let_go, membership_rules, rebuild_for_purged
 from raftctl.planner.group.views import group_views, has_left, name_of, silent_members
 from raftctl.planner.plans import Verdict
-from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.stalls import HANGING_SECONDS
 from raftctl.planner.upkeep import keep_members, replace_primary
 from raftctl.planner.view import ClusterView, disk_stall
@@ -153,7 +153,7 @@ def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
 def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
     """Decide whether and how to begin a failover when no member of the group can commit."""
     if state.paused is not None:
-        return _wait(Reason.PAUSED, f"the group is lost; automatic failover is paused: {state.paused.reason}")
+        return _wait(Reason.PAUSED, f"the group is lost; {paused_text(state.paused)}")
     if not state.settings.failover_automatic:
         return _wait(Reason.AUTOMATIC_OFF, "the group is lost; failover.automatic is false: run `raftctl failover`")
     blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
@@ -174,7 +174,7 @@ def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView
     elif away:  # these members may still form a working group without the others
         why, patience = f"mysqld of {', '.join(away)} is not available", HANGING_SECONDS
     if min([view.listening_seconds, *(view.members[m].receiving_age for m in (*blocked, *away))]) < patience:
-        return _wait(Reason.CHANGE_UNDER_WAY, f"{why}, and may recover by itself")
+        return _wait(Reason.CHANGE_UNDER_WAY, f"{why}, but may recover by itself")
     return Verdict(BeginFailover(based_on=state.version, cause=Cause.GROUP_LOST, why=why))
 
 

@@ -241,7 +241,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
         return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
     errant = seen.holds - (context.proofs.primary_executed | state.required_gtids)
     if errant:
-        why = f"{errant.count()} transactions that {primary} lacks: {errant}"
+        why = f"it has {errant.count()} transactions that {primary} lacks: {errant}"
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}", errant=errant)
     if not seen.gtid_executed and not _is_new(state, context.proofs.primary_executed):
         return LocalPlan((Rebuild(primary, "it has no data"),), note="is rebuilt: it has no data")

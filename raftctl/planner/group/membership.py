@@ -76,7 +76,7 @@ def _leaves_too_few(state: ClusterState, view: ClusterView, name: str) -> Refusa
     if len(online) >= needed or not _is_online(state, view, name):
         return None
     away = ", ".join(m for m in others if m not in online)
-    text = f"without {name} only {len(online)} of {len(others)} data members would be in the group: {away} is missing"
+    text = f"without {name} only {len(online)} of {len(others)} data members would be in the group (missing: {away})"
     return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, f"bring {away} back, or remove {away} first")
 
 

@@ -40,7 +40,7 @@ def request_switchover(
     refusals = {m: unfit(state, view, m) or (None if stalled else _lagging(view, m)) for m in candidates}
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
-        return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "there is no other data member")]
+        return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
     chosen = min(fit, key=lambda m: (-state.members[m].priority, m))
     return BeginSwitchover(based_on=state.version, target=chosen, why=f"requested by {by}", by=by)
 
@@ -77,7 +77,7 @@ def request_failover(
     if refusal := not_now(state):
         return [refusal]
     if target:
-        text = "omit --to: raftctl chooses which member restarts the group. That member must have all transactions"
+        text = "raftctl itself chooses a member with all transactions to restart the group: omit --to"
         return [Refusal(Reason.NO_TARGET, text, target)]
     groups = group_views(state, view)
     if any(group.has_majority for group in groups.values()):

@@ -65,7 +65,7 @@ def _observation(report: MemberReport | None) -> MySQLObservation | None:
 
 def _no_quorum(state: ClusterState, member: str, why: str) -> Explanation:
     fenced = f"{state.primary} is fenced within {state.settings.lease_ttl:g} s"
-    stop = f"nothing can be decided: {why}; {fenced}"
+    stop = f"the controllers have no majority: {why}. So {fenced}"
     again = "writes resume when a majority is back. If the majority is permanently lost, run `raftctl force-members`"
     role = "primary" if member == state.primary else state.members[member].role.value
     return Explanation(member, role, serving=False, outcome=(stop, again))
@@ -78,7 +78,7 @@ def _primary_lost(state: ClusterState, view: ClusterView, before: tuple[str, ...
     member = state.primary
     began = consider_failover(state, view)
     if not isinstance(began, BeginFailover):
-        refusal = began or Refusal(Reason.NO_TARGET, "raftctl would not detect this failure", member)
+        refusal = began or Refusal(Reason.NO_TARGET, f"a bug in `explain` makes {member} count as healthy", member)
         hypothetical = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
         _, candidates = _promotion(state, view, hypothetical)
         line = f"no automatic failover: {refusal.text}"
@@ -148,8 +148,8 @@ def _after(state: ClusterState, chosen: Promote) -> tuple[str, ...]:
     replicas = [m for m in chosen.sync_set if m != chosen.target]
     lines = [f"{chosen.target} is promoted: {chosen.why}"]
     if len(replicas) < chosen.required_acks:
-        have = ", ".join(replicas) or "nobody"
-        lines.append(f"writes wait: {chosen.required_acks} replicas must acknowledge, available: {have}")
+        have = f"only {', '.join(replicas)}" if replicas else "none"
+        lines.append(f"writes wait: each needs {chosen.required_acks} of the replicas, and {have} can acknowledge")
     elif chosen.required_acks < state.required_acks:
         lines.append(f"durability is lowered: {chosen.required_acks} of {state.required_acks} replicas acknowledge")
     else:
@@ -175,7 +175,8 @@ def _replica_lost(state: ClusterState, view: ClusterView, member: str, before: t
         line = f"{state.primary} stays primary: {acks}"
         return Explanation(member, "data", serving=True, outcome=(*before, line))
     if wanted < state.required_acks:
-        line = f"writes wait some seconds, then need {wanted} acknowledgements"
+        line = f"writes wait some seconds, then continue with acknowledgements from {wanted or 'none'} of the replicas"
         return Explanation(member, "data", serving=True, outcome=(*before, line))
-    line = f"writes wait: {state.required_acks} replicas must acknowledge, available: {', '.join(able) or 'nobody'}"
+    have = f"only {', '.join(able)}" if able else "none"
+    line = f"writes wait: each needs {state.required_acks} of the replicas, and {have} can acknowledge"
     return Explanation(member, "data", serving=False, outcome=(*before, line))

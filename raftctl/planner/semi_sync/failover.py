@@ -16,7 +16,7 @@ from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.forced import choose_data
-from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.semi_sync.local import DIVERGED
 from raftctl.planner.semi_sync.lost_writes import lost_writes
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
@@ -40,9 +40,9 @@ class Diagnosis(msgspec.Struct, frozen=True):
 
 
 def diagnose(state: ClusterState, view: ClusterView, member: str) -> Diagnosis | None:
-    """Return why the primary counts as lost, None if it does not.
+    """Return why `member` counts as failed, None if it works.
 
-    In a switchover, `member` is the previous primary."""
+    `member` is the primary. During a switchover, it is the previous primary."""
     report = view.report(state, member)
     if report is None:
         if view.silent(state, member):
@@ -170,7 +170,7 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
     if diagnosis is None:
         return None
     if state.paused is not None:
-        return Refusal(Reason.PAUSED, f"{diagnosis.why}; automatic failover is paused: {state.paused.reason}")
+        return Refusal(Reason.PAUSED, f"{diagnosis.why}; {paused_text(state.paused)}")
     if not state.settings.failover_automatic:
         return Refusal(Reason.AUTOMATIC_OFF, f"{diagnosis.why}; failover.automatic is false: run `raftctl failover`")
     held = infeasible(state, view) or _held_back(state, view, diagnosis)
@@ -191,7 +191,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     witnesses = hearing(state, view)
     if diagnosis.cause is Cause.WRITES_LOST or not witnesses:
         return None
-    heard = f"{diagnosis.why}, but its mysqld still sends heartbeats to {', '.join(witnesses)}"
+    heard = f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
     seen = view.members.get(state.primary)
     silence = min(seen.age if seen else float("inf"), view.listening_seconds)
     if diagnosis.cause is Cause.HOST_SILENT and silence < LEASE_MARGIN * state.settings.lease_ttl:
@@ -247,7 +247,7 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
     done = [m for m in state.sync_set if m != state.primary and state.required_gtids <= _executed(view.up(state, m))]
     if not done:
         return None
-    why = f"{state.primary} still has {left} received transactions to apply, {', '.join(done)} has applied all"
+    why = f"{state.primary} still has {left} received transactions to apply, but {done[0]} has applied all"
     return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=done[0])
 
 
@@ -266,14 +266,15 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
     up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
     needed = state.fence_quorum()
     if not up or len(up) < needed:
-        text = f"a safe failover needs {max(needed, 1)} semi-sync replicas, but only {len(up)} can be reached"
+        have = f"only {len(up)}" if up else "none"
+        text = f"a safe failover needs {max(needed, 1)} of the semi-sync replicas, but {have} can be reached"
         return Refusal(Reason.TOO_FEW_REPLICAS, text)
     if not any(state.required_gtids <= report.on_disk for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)
     if all(map(_cannot_apply, up)):
         names = ", ".join(r.member for r in up)
-        why = f"{names} cannot apply what they received: repair {state.primary}, or let a replica skip the error"
+        why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/failures.md"
         return Refusal(Reason.APPLIER_STOPPED, why)
     return None
 
@@ -442,7 +443,7 @@ def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, int
 
 def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]) -> list[Refusal]:
     if state.required_acks == 0 and len(fenced) >= state.fence_quorum():
-        why = f"{state.previous_primary} can commit without replicas, so failover waits until its write permission ends"
+        why = f"{state.previous_primary} can commit without replicas, so failover waits until its lease ends"
         return [Refusal(Reason.LEASE_NOT_EXPIRED, why, state.previous_primary)]
     refusals = [
         Refusal(Reason.TOO_FEW_FENCED, f"too few members are fenced for a safe promotion: {len(fenced)} so far")

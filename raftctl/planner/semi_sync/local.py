@@ -408,7 +408,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     # must have.
     only_here = seen.gtid_executed - (context.proofs.primary_executed | known)
     if only_here:
-        why = f"{only_here.count()} transactions that {primary} lacks: {only_here}"
+        why = f"it has {only_here.count()} transactions that {primary} lacks: {only_here}"
         return _rebuild(state, me, why, errant=only_here)
     if lost := context.proofs.primary_executed.restrict(seen.server_uuid) - holdings(seen):
         # A replica ignores transactions that it wrote itself, so replication would never bring them back.

@@ -43,7 +43,7 @@ def request_switchover(
     refusals = {m: unfit(state, view, m) for m in candidates}
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
-        return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "there is no other data member")]
+        return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
     chosen = min(fit, key=lambda m: (-state.members[m].priority, m))
     early = _early(state, view, chosen)
     return BeginSwitchover(based_on=state.version, target=chosen, early=early, why=f"requested by {by}", by=by)
@@ -119,11 +119,8 @@ def _not_following(report: MemberReport) -> Refusal | None:
     if channel is None or channel.receiver is not ReceiverState.ON:
         return Refusal(Reason.NOT_REPLICATING, f"{member} is not connected to the primary", member)
     if not channel.applier_running:
-        return Refusal(
-            Reason.APPLIER_STOPPED,
-            f"the applier of {member} has stopped: {channel.applier_error or 'no error'}",
-            member,
-        )
+        why = f": {channel.applier_error}" if channel.applier_error else " without an error"
+        return Refusal(Reason.APPLIER_STOPPED, f"the applier of {member} has stopped{why}", member)
     if channel.apply_lag_seconds is not None and channel.apply_lag_seconds > LAG_SECONDS_MAX:
         return Refusal(Reason.LAGGING, f"{member} is {channel.apply_lag_seconds:.0f} s behind", member)
     return None
@@ -210,7 +207,7 @@ def steps_of_change(state: ClusterState, change: BeginSwitchover | BeginFailover
         )
     return (
         f"epoch {state.epoch + 1} begins: {state.primary} is fenced",
-        f"at least {state.fence_quorum()} members of the sync set stop receiving and report their transactions",
+        f"at least {state.fence_quorum()} of the members in the sync set must stop receiving and report their GTIDs",
         f"{change.target or 'the most advanced of them'} applies what it received and becomes writable",
         "the others follow it",
     )

@@ -210,7 +210,7 @@ def test_settings_are_changed_while_the_cluster_runs(cluster: Stage):
     cluster.wait(lambda s: s.durability.required_acks == 1 and s.health == "ok", "one replica acknowledges")
     assert json.loads(raftctl(cluster, "config", "show", "-o", "json").stdout)["settings"] == before["settings"]
     refused = raftctl(cluster, "config", "set", "durability=7", "--yes")
-    assert (refused.returncode, "at most 2 replicas" in refused.stderr) == (2, True), refused
+    assert (refused.returncode, "must be at most 2," in refused.stderr) == (2, True), refused
 
 
 def test_member_whose_controller_is_dead_is_asked_directly(cluster: Stage):

@@ -298,9 +298,7 @@ def test_nobody_listens(connections: SSHConnections) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     host = ssh_host(SSHAccess(host="127.0.0.1", port=port), connections)
-    with pytest.raises(
-        HostError, match=rf"^db1: 127\.0\.0\.1: no SSH connection to 127\.0\.0\.1:{port}: Connection re"
-    ):
+    with pytest.raises(HostError, match=rf"^db1: no SSH connection to 127\.0\.0\.1:{port}: Connection re"):
         host.run(["true"], timeout=30)
 
 

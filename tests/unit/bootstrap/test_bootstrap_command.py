@@ -39,7 +39,7 @@ def test_failed_checks_are_listed_and_nothing_changes(inventory: Path, flags: li
     assert done.returncode == 1
     assert [line for line in lines if line.startswith("fail: db1: mysql: ")]
     assert [line for line in lines if line.startswith("fail: db2: services: the host's supervisor does not answer")]
-    assert [line for line in lines if line.startswith("fail: db3: host: 127.0.0.1: no SSH connection")]
+    assert [line for line in lines if line.startswith("fail: db3: host: no SSH connection to 127.0.0.1")]
     assert any(line.startswith("error: db1 failed the checks, so no host was set up: ") for line in lines)
     assert "waiting for mysqld" not in done.stderr
     assert done.stdout == ""
@@ -88,7 +88,7 @@ REFUSALS = {
     "an even number of voters": (
         "orders: {vars: {raftctl: }, hosts: {db1: {ansible_host: 192.0.2.1}, db2: {ansible_host: 192.0.2.2}}}",
         2,
-        "error: orders: has 2 voters, which is no safer than 1: both sizes tolerate 0 failure(s)",
+        "error: orders: has 2 voters, which is no safer than 1: both sizes tolerate no failure",
         "hint: add a host (raftctl_role: witness needs no MySQL) or remove one",
     ),
 }

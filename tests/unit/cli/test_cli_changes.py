@@ -182,7 +182,8 @@ def test_switchover_that_was_given_up_is_a_failure(ready, raftctl):
     ready.everyone("GET /v1/history", (200, [old, aborted]))
     done = raftctl("switchover", "--yes")
     assert done.returncode == 1
-    assert "the primary is db1: db2 lags (not-achieved)" in done.stderr
+    assert "failed: db2 lags. After " in done.stderr
+    assert "the primary is db1 (not-achieved)" in done.stderr
     assert "raftctl history" in done.stderr
 
 
@@ -252,7 +253,7 @@ def test_resume(orders, raftctl):
 
 def test_resume_when_nothing_is_paused_changes_nothing(ready, raftctl):
     done = raftctl("resume", "--yes")
-    assert (done.returncode, done.stdout) == (0, "automatic failover of orders is on already\n")
+    assert (done.returncode, done.stdout) == (0, "automatic failover of orders is not paused\n")
     assert ready.posts() == []
 
 

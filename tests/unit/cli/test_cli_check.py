@@ -131,7 +131,9 @@ def test_topics_keep_to_their_subject():
 def test_dead_primary():
     answers = healthy()
     answers["db1"] = with_mysql_state(answers["db1"], MySQLState.DOWN)
-    assert line(answers, Topic.PRIMARY).startswith("RAFTCTL CRITICAL - orders: db1: the primary is down")
+    assert line(answers, Topic.PRIMARY).startswith(
+        "RAFTCTL CRITICAL - orders: db1: the primary is not writable: its state is down"
+    )
 
 
 def test_change_of_primary_under_way_is_critical():
@@ -162,7 +164,9 @@ def test_quorum_that_may_not_lose_another_voter():
 def test_missing_controller_and_single_voter():
     answers: dict[str, MemberFacts | str] = dict(healthy())
     answers["db3"] = REFUSED
-    assert line(answers, Topic.CONTROLLERS).startswith("RAFTCTL WARNING - orders: db3: controller: connection refused")
+    assert line(answers, Topic.CONTROLLERS).startswith(
+        "RAFTCTL WARNING - orders: db3: the controller gives no status: connection refused"
+    )
     alone: dict[str, MemberFacts | str] = dict(
         healthy(state=cluster_state(data=("db1",), required_acks=0), leader="db1")
     )

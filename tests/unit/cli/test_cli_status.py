@@ -96,7 +96,7 @@ def test_table_of_a_cluster_in_trouble(orders, raftctl):
         db2     192.0.2.2:3306  data  replica  leader       5  0.0s         -  acks           -  api
         db3     192.0.2.3:3306  data  replica  follower     5     -         -  acks           -  api
 
-        db1: the primary is down, not writable (primary-not-writable)
+        db1: the primary is not writable: its state is down (primary-not-writable)
           -> wait: raftctl repairs or replaces it. If it does not, see `raftctl explain`
         db1: mysqld is not running: no process (mysqld-down)
           -> if it does not start again by itself, see `raftctl logs db1`
@@ -217,8 +217,8 @@ def test_mysql_is_asked_where_no_controller_answers(orders, raftctl):
     orders.add_down("w1")
     issues = json.loads(raftctl("status", "-o", "json").stdout)["issues"]
     text = {issue["member"]: issue["text"] for issue in issues}
-    assert "MySQL: " in text["db1"]
-    assert "MySQL: " not in text["w1"]
+    assert "MySQL gives no status: " in text["db1"]
+    assert "MySQL gives no status: " not in text["w1"]
     assert "pw" not in text["db1"]
 
 

@@ -84,7 +84,7 @@ async def test_with_async_durability_a_failover_may_leave_the_only_copy_here(tmp
 async def test_a_primary_that_has_lost_data_is_not_copied(tmp_path: Path) -> None:
     executor = Executor(saved="B:1-3", left="")
     state = a_state(required_gtids=gtids("A:1-201"), rebuilds={"db2": "uuid"})
-    assert "db1: it lacks 1 transactions that the cluster must keep" in await rebuild(state, executor, tmp_path)
+    assert "db1 lacks 1 transactions that the cluster must keep" in await rebuild(state, executor, tmp_path)
     assert not executor.cloned
     assert not Rebuilding(tmp_path).is_marked, "the data are intact"
 

@@ -66,7 +66,7 @@ def test_errors_have_the_same_paths_as_in_a_yaml_file(directory: Path) -> None:
     with pytest.raises(UsageError, match=r"^orders -> db1 -> raftctl_role: must be data, witness or async"):
         load_inventory(path)
     path.write_text("orders: {hosts: [db1]}")
-    with pytest.raises(UsageError, match=r"Ansible cannot read it: .*'yaml' plugin: Invalid .hosts. entry"):
+    with pytest.raises(UsageError, match=r"Ansible cannot read /.+: .*'yaml' plugin: Invalid .hosts. entry"):
         load_inventory(path)
 
 

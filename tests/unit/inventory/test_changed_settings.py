@@ -72,7 +72,7 @@ def test_a_mysql_group_has_settings_of_its_own(inventory: Path) -> None:
         ("group_replication_force_members", "two groups", "`raftctl force-members`"),
         ("group.member_weight", "comes from raftctl_priority", "`raftctl member set"),
         ("group.group_name", "cannot change while the group exists", "before `raftctl bootstrap`"),
-        ("group.consistancy", "cannot be changed while the cluster runs", "group.consistency"),
+        ("group.consistancy", "is not a setting that can change while the cluster runs", "group.consistency"),
     ],
 )
 def test_a_refused_setting_names_the_command_that_does_it_safely(
@@ -88,12 +88,12 @@ def test_a_refused_setting_names_the_command_that_does_it_safely(
     ("changes", "complaint"),
     [
         ({"durability": "both"}, "orders -> raftctl -> durability: must be majority"),
-        ({"durability": 3}, "3 data members have at most 2 replicas"),
+        ({"durability": 3}, "must be at most 2, the number of data members"),
         ({"durability_policy": "lax"}, "must be strict or available"),
         ({"failover__cooldown": "soon"}, "orders -> raftctl -> failover -> cooldown"),
         ({"failover__automatic": "perhaps"}, "orders -> raftctl -> failover -> automatic"),
-        ({"raft__election_timeout": "1s"}, "cannot be changed while the cluster runs"),
-        ({"durabilty": "all"}, "cannot be changed while the cluster runs"),
+        ({"raft__election_timeout": "1s"}, "is not a setting that can change while the cluster runs"),
+        ({"durabilty": "all"}, "is not a setting that can change while the cluster runs"),
     ],
 )
 def test_faults_carry_their_path(inventory: Path, changes: dict[str, Any], complaint: str) -> None:

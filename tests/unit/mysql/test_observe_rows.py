@@ -209,5 +209,5 @@ def test_a_strange_answer_is_an_error_of_mysqld_and_ends_no_controller(channel: 
     answers = (channel, [SETTINGS | {"status": status}])
     conn = mock.Mock()
     conn.query.side_effect = [[{"found": json.dumps(row, default=float)} for row in rows] for rows in answers]
-    with pytest.raises(MySQLError, match="cannot understand"):
+    with pytest.raises(MySQLError, match="status is inconsistent"):
         observe(conn)

@@ -540,7 +540,7 @@ CASES = {
         ADMITTED,
         "db3",
         a_replica(executed="A:1-100,C:1-2", channel=None, semi_sync=SILENT),
-        (do.Rebuild("db1", f"2 transactions that db1 lacks: {gtids('C:1-2')}"),),
+        (do.Rebuild("db1", f"it has 2 transactions that db1 lacks: {gtids('C:1-2')}"),),
         a_context(primary_executed=gtids("A:1-120")),
     ),
     "accounts follow the members": Case(

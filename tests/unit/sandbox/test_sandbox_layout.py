@@ -77,7 +77,7 @@ def test_a_sandbox_has_one_to_nine_members(nodes: int, witnesses: int) -> None:
 def test_an_even_number_of_members_is_refused_with_the_option_that_helps(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="2 voters") as caught:
         open_or_plan(tmp_path, shape(nodes=2))
-    assert caught.value.hint == "add --witnesses 1"
+    assert caught.value.hint == "use --witnesses 1"
     assert list(tmp_path.iterdir()) == []
 
 
