@@ -66,10 +66,6 @@ class Endpoint:
     def __str__(self) -> str:
         return self.unix_socket or f"{self.host}:{self.port}"
 
-    def listens_on_tcp(self) -> bool:
-        """Whether mysqld listens on its admin port. If so, it serves clients even if its socket file was deleted."""
-        return self.admin_port is not None and self.admin_port() != 0
-
 
 class _Session(pymysql.connections.Connection):
     """A PyMySQL connection with a deadline per call, not only a timeout per read."""

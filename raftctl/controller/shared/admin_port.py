@@ -1,10 +1,12 @@
-"""Find mysqld's administrative port. Standard library only, for the watchdog."""
+"""Find mysqld's administrative port, and see who listens on a port. Standard library only, for the watchdog."""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import socket
 import sys
+from itertools import takewhile
 from pathlib import Path
 
 FILES = "mysqld.json"  # where mysqld's files are (mysql.unacknowledged.ServerFiles)
@@ -20,19 +22,23 @@ def remembered(directory: str | Path) -> int:
     try:
         known = json.loads((Path(directory) / FILES).read_bytes())
         port = int(known.get("admin_port", 0))
-        return port if port and _listener(port) == known["owner"] else 0
+        return port if port and _listeners("tcp").get(f"{_LOOPBACK}:{port:04X}") == known["owner"] else 0
     except (OSError, ValueError, KeyError):
         return 0
 
 
-def _listener(port: int) -> int | None:
-    """Return the id of the user who listens on 127.0.0.1:`port`. Raises OSError."""
-    with Path("/proc/net/tcp").open() as sockets:
+def is_listened_on(port: int) -> bool:
+    """Whether any program on this host listens on this TCP port, at any address. Raises OSError.
+
+    A mysqld that listens on its port serves clients, even if somebody has deleted its socket file."""
+    return any(address.endswith(f":{port:04X}") for table in ("tcp", "tcp6") for address in _listeners(table))
+
+
+def _listeners(table: str) -> dict[str, int]:
+    """Map each listening address in /proc/net/`table` to the id of its user. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError), Path("/proc/net", table).open() as sockets:  # IPv6 may be off
         next(sockets)
-        for line in sockets:
-            _, address, _, state, _, _, _, user, *_ = line.split()
-            if state != _LISTENS:  # the file lists listening sockets first
-                return None
-            if address == f"{_LOOPBACK}:{port:04X}":
-                return int(user)
-    return None
+        # The file lists listening sockets first, and may be very long.
+        rows = takewhile(lambda row: row[3] == _LISTENS, map(str.split, sockets))
+        return {row[1]: int(row[7]) for row in rows}
+    return {}

@@ -26,6 +26,7 @@ def become_watchdog(config_path: Path) -> NoReturn:
         directory=config.directory,
         secrets_file=config.secrets_file,
         mysql_socket=config.mysql.socket,
+        mysql_port=config.mysql.port,
         services_socket=config.services.socket,
         mysqld_unit=config.services.mysqld_unit,
     )

@@ -305,6 +305,7 @@ class WatchdogSettings:
     directory: str
     secrets_file: str
     mysql_socket: str
+    mysql_port: int
     services_socket: str
     mysqld_unit: str
 
@@ -320,6 +321,7 @@ def main(settings: WatchdogSettings) -> None:
         user=ADMIN_USER,
         password=password.current,
         unix_socket=settings.mysql_socket,
+        port=settings.mysql_port,
         admin_port=partial(admin_port.remembered, settings.directory),
         program=WATCHER,
     )

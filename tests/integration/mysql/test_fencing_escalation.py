@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import signal
 import time
 from collections.abc import Iterator
-from functools import partial
 
 import pytest
 
-from raftctl.controller.shared import admin_port
 from raftctl.controller.shared.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import Unit
@@ -80,11 +77,7 @@ class Defender:
     def __init__(self, member: MySQLMember, services: type[ProcessServices] = ProcessServices) -> None:
         self.services = services(member)
         server = member.server
-        (server.socket.parent / admin_port.FILES).write_text(
-            json.dumps({"admin_port": server.admin_port, "owner": server.socket.stat().st_uid})
-        )
-        port = partial(admin_port.remembered, server.socket.parent)
-        endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(server.socket), admin_port=port)
+        endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(server.socket), port=server.port)
         self.escalation = FencingEscalation(endpoint=endpoint, services=self.services)
         self.escalation.prepare()
 

@@ -29,3 +29,15 @@ def test_only_a_port_of_mysqlds_user_is_used(tmp_path: Path, owner: int, trusted
 def test_a_file_without_a_port(tmp_path: Path) -> None:
     (tmp_path / admin_port.FILES).write_text("{}")
     assert admin_port.remembered(tmp_path) == 0
+
+
+def test_a_listener_is_seen_at_any_address() -> None:
+    address = ("::", 0) if socket.has_dualstack_ipv6() else ("0.0.0.0", 0)
+    with socket.create_server(address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET) as server:
+        assert admin_port.is_listened_on(server.getsockname()[1])
+
+
+def test_a_port_that_is_only_reserved_has_no_listener() -> None:
+    with socket.socket() as reserved:
+        reserved.bind(("0.0.0.0", 0))
+        assert not admin_port.is_listened_on(reserved.getsockname()[1])
