@@ -146,7 +146,7 @@ class ApiClient:
             if answer.status == http.HTTPStatus.CONFLICT:
                 raise _refused(answer)
             errors.append(f"{name}: {_refusal(answer).text}")
-        raise NoQuorumError(f"no controller answered: {'; '.join(errors)}", hint="see `raftctl status`")
+        raise NoQuorumError(f"no controller gave a usable answer: {'; '.join(errors)}", hint="see `raftctl status`")
 
     def get(self, member: Member, path: str, timeout: float, kind: type[T]) -> T:
         """GET `path` from one member and decode the answer as `kind`. Raises CallError."""

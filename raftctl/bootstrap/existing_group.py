@@ -128,7 +128,7 @@ def _check_others(servers: Mapping[str, ServerFacts], inside: Mapping[str, objec
 def take_over(conn: Connection, account: group.GroupAccount, *, is_xcom: bool) -> None:
     """Prepare a running group member for its controller. Can be repeated.
 
-    `conn` uses the DBA's account. `account` must already exist on all members. Raises MySQLError."""
+    `conn` is logged in as the DBA. The group's `account` must already exist on all members. Raises MySQLError."""
     with unlogged_and_writable(conn):
         if not conn.scalar("SELECT COUNT(*) FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'"):
             conn.execute("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")

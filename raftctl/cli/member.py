@@ -413,7 +413,7 @@ class _Request:
     def _why(self, state: ClusterState) -> str:
         from raftctl.cli.history import why_given_up
 
-        seen = f"{self.name} is now the primary" if state.primary == self.name else ""
+        seen = f"{self.name} has become the primary meanwhile" if state.primary == self.name else ""
         return f": {why}" if (why := why_given_up(self.cluster, self._index) or seen) else ""
 
     def report(self, text: str, notes: list[str] | None = None) -> None:

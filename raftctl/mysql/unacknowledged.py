@@ -4,7 +4,7 @@ A commit that waits for acknowledgements is in the binary log, and prepared in I
 is in the last binary log file, and otherwise rolls it back. So raftctl truncates that file before mysqld starts, at the
 first transaction that the new primary lacks. Three rules make this safe:
 
-- No transaction that the new primary has is removed. This server could not get it back by replication, because a
+- raftctl removes only transactions that the new primary lacks. Replication would not bring any other back, because a
   replica skips transactions with its own server id.
 - The server gets a new UUID. Otherwise it would reuse the removed GTIDs, and one GTID could mean two transactions.
 - mysqld does not run while the file is changed (see `held_down`).

@@ -122,7 +122,7 @@ class MysqldReconciler:
     # --- reports ---------------------------------------------------------------------------------------
 
     def report(self, *, seq: int) -> MemberReport:
-        """Return the latest report about this host's mysqld, with the number `seq`."""
+        """Return the latest report about this host's mysqld. The report gets the number `seq`."""
         epoch = self._log.state.epoch
         is_primary = self._log.state.primary == self._context.me
         lease = self._lease.remaining(epoch, self._context.clock()) if is_primary else None

@@ -13,7 +13,7 @@ from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
 
 
 def decide_start(state: ClusterState, me: str, *, waited: float) -> Start:
-    """Let mysqld start at once: its binary log has only what its group had accepted."""
+    """Always let mysqld start. No check is needed: its group has accepted all that it logged."""
     del state, me, waited
     return Start("joins its group afterwards")
 
