@@ -168,6 +168,7 @@ class Node:
                 user=ADMIN_USER,
                 password=partial(self._password, ADMIN_USER),
                 unix_socket=mysql.socket,
+                listens=partial(admin_port.mysqld_listens, self._directory, mysql.port),
                 admin_port=partial(admin_port.remembered, self._directory),
             ),
             services=local_services(socket_path=services.socket, mysqld_unit=services.mysqld_unit),

@@ -16,7 +16,7 @@ class ServerGone(ConnectFailed):
 
 
 class ConnectTimeout(ConnectFailed):
-    """No session was opened within the connect timeout."""
+    """mysqld may be running, but no session was opened within the connect timeout."""
 
 
 class OfflineMode(ConnectFailed):

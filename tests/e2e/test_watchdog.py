@@ -344,6 +344,24 @@ def test_a_mysqld_without_its_socket_is_killed_at_a_planned_stop(stage: Stage) -
     wait_until(lambda: f"pre-stop of {replica}" in str(stage.history()[count:]), what="the fencing is recorded")
 
 
+def test_a_primary_without_its_socket_is_fenced_and_not_taken_for_dead(stage: Stage) -> None:
+    """Nobody fences a dead mysqld, and with `durability: async` a failover does not wait for its lease."""
+    old = stage.healthy_primary()
+    count = len(stage.history())
+    with connect(stage.own_endpoint(old), connect_timeout=10.0, timeout=CALL_SECONDS) as conn:
+        Path(stage.own_endpoint(old).unix_socket).unlink()
+        own = "SELECT id AS id FROM information_schema.processlist WHERE user = %s AND id != CONNECTION_ID()"
+        for row in conn.query(own, (conn.endpoint.user,)):
+            with contextlib.suppress(MySQLError):  # the session may have ended
+                conn.execute("KILL %s", (row["id"],))
+
+    def is_fenced_by_its_controller() -> bool:
+        return any((e.kind, e.member) == ("fenced", old) and "watchdog" not in e.by for e in stage.history()[count:])
+
+    wait_until(is_fenced_by_its_controller, what=f"the controller of {old} fences mysqld", timeout=60)
+    stage.wait_healthy()
+
+
 def test_planned_stop_while_commits_wait_acknowledges_nothing(stage: Stage) -> None:
     """No member can take over, so the waiting client gets an error.
 

@@ -82,7 +82,7 @@ class _PlannedStop:
             user=ADMIN_USER,
             password=load_secrets(config.secrets_file).password(ADMIN_USER),
             unix_socket=config.mysql.socket,
-            port=config.mysql.port,
+            listens=partial(admin_port.mysqld_listens, config.directory, config.mysql.port),
             admin_port=partial(admin_port.remembered, config.directory),
         )
         self._services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
@@ -117,7 +117,7 @@ class _PlannedStop:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
                 return observe(conn).has_no_client_waiting
         except ServerGone:
-            return not admin_port.is_listened_on(self._endpoint.port)
+            return True
         except MySQLError:
             return False
 

@@ -1,4 +1,4 @@
-"""Find mysqld's administrative port, and see who listens on a port. Standard library only, for the watchdog."""
+"""Find mysqld's administrative port, and see whether mysqld listens. Standard library only, for the watchdog."""
 
 from __future__ import annotations
 
@@ -27,11 +27,16 @@ def remembered(directory: str | Path) -> int:
         return 0
 
 
-def is_listened_on(port: int) -> bool:
-    """Whether any program on this host listens on this TCP port, at any address. Raises OSError.
+def mysqld_listens(directory: str | Path, port: int) -> bool:
+    """Whether mysqld's Linux user listens on this TCP port, at any address. False if that user is unknown.
 
-    A mysqld that listens on its port serves clients, even if somebody has deleted its socket file."""
-    return any(address.endswith(f":{port:04X}") for table in ("tcp", "tcp6") for address in _listeners(table))
+    The user matters, because a proxy may listen on the same port at another address."""
+    try:
+        owner = json.loads((Path(directory) / FILES).read_bytes())["owner"]
+        listeners = _listeners("tcp") | _listeners("tcp6")
+    except (OSError, ValueError, KeyError):
+        return False
+    return any(address.endswith(f":{port:04X}") and user == owner for address, user in listeners.items())
 
 
 def _listeners(table: str) -> dict[str, int]:

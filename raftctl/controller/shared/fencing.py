@@ -18,7 +18,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
-from raftctl.controller.shared.admin_port import is_listened_on
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import HeldProcess
 from raftctl.hosts.services import ServiceManager, Unit
@@ -110,7 +109,7 @@ class FencingEscalation:
             self._connect()
             return not steps.is_read_only(self._open, timeout=QUERY_SECONDS)
         except ServerGone:
-            return if_silent and (self._present_process() is not None or is_listened_on(self._endpoint.port))
+            return if_silent and self._present_process() is not None
         except MySQLError:
             return if_silent
 

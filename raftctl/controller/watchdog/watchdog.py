@@ -321,7 +321,7 @@ def main(settings: WatchdogSettings) -> None:
         user=ADMIN_USER,
         password=password.current,
         unix_socket=settings.mysql_socket,
-        port=settings.mysql_port,
+        listens=partial(admin_port.mysqld_listens, settings.directory, settings.mysql_port),
         admin_port=partial(admin_port.remembered, settings.directory),
         program=WATCHER,
     )

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import time
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
+from raftctl.controller.shared import admin_port
 from raftctl.controller.shared.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import Unit
@@ -77,7 +80,9 @@ class Defender:
     def __init__(self, member: MySQLMember, services: type[ProcessServices] = ProcessServices) -> None:
         self.services = services(member)
         server = member.server
-        endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(server.socket), port=server.port)
+        (server.socket.parent / admin_port.FILES).write_text(json.dumps({"owner": server.socket.stat().st_uid}))
+        listens = partial(admin_port.mysqld_listens, server.socket.parent, server.port)
+        endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(server.socket), listens=listens)
         self.escalation = FencingEscalation(endpoint=endpoint, services=self.services)
         self.escalation.prepare()
 
@@ -254,5 +259,7 @@ def test_a_server_that_does_not_run_needs_no_fencing(
     (db1,) = start_members(mysqld_factory, "db1")
     defender = Defender(db1, services)
     db1.server.kill()
+    assert not defender.escalation.is_writable(if_silent=True)
+    db1.server.socket.unlink()  # as systemd does when the service has ended
     assert not defender.escalation.is_writable(if_silent=True)
     assert defender.run().fenced

@@ -31,13 +31,13 @@ def test_a_file_without_a_port(tmp_path: Path) -> None:
     assert admin_port.remembered(tmp_path) == 0
 
 
-def test_a_listener_is_seen_at_any_address() -> None:
-    address = ("::", 0) if socket.has_dualstack_ipv6() else ("0.0.0.0", 0)
-    with socket.create_server(address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET) as server:
-        assert admin_port.is_listened_on(server.getsockname()[1])
-
-
-def test_a_port_that_is_only_reserved_has_no_listener() -> None:
-    with socket.socket() as reserved:
-        reserved.bind(("0.0.0.0", 0))
-        assert not admin_port.is_listened_on(reserved.getsockname()[1])
+@pytest.mark.parametrize(("owner", "is_mysqld"), [(ME, True), (ME + 1, False)])
+def test_only_a_listener_of_mysqlds_user_is_a_sign_of_life(tmp_path: Path, owner: int, is_mysqld: bool) -> None:
+    files = ServerFiles(datadir="/d", binlog_index="/d/i", system_tablespace="/d/t", owner=owner)
+    pre_start_protocol.remember(tmp_path, files)
+    with socket.socket(socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET) as server:
+        server.bind(("", 0))
+        port = server.getsockname()[1]
+        assert not admin_port.mysqld_listens(tmp_path, port)
+        server.listen()
+        assert admin_port.mysqld_listens(tmp_path, port) == is_mysqld
