@@ -356,7 +356,7 @@ def test_a_primary_without_its_socket_is_fenced_and_not_taken_for_dead(stage: St
                 conn.execute("KILL %s", (row["id"],))
 
     def is_fenced_by_its_controller() -> bool:
-        return any((e.kind, e.member) == ("fenced", old) and "watchdog" not in e.by for e in stage.history()[count:])
+        return any((e.kind, e.member) == ("fenced", old) and "watchdog" not in e.why for e in stage.history()[count:])
 
     wait_until(is_fenced_by_its_controller, what=f"the controller of {old} fences mysqld", timeout=60)
     stage.wait_healthy()
