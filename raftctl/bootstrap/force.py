@@ -233,7 +233,7 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
 
 def _came_back(why: str, reason: ForceReason) -> RefusedError:
     hint = "if `raftctl status` shows that the cluster does not continue by itself, run the command again"
-    return RefusedError(f"a lost host came back, so nothing was changed: {why}", reason=reason.value, hint=hint)
+    return RefusedError(f"a lost host came back, so all hosts remain members: {why}", reason=reason.value, hint=hint)
 
 
 def _end_old_group(members: Sequence[InventoryHost]) -> None:
