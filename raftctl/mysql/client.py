@@ -51,7 +51,7 @@ class Endpoint:
     `tls`: required for TCP. It can check the server's certificate before the password is sent.
     `dial`: a function that opens `unix_socket` on another host, with a timeout in seconds. May raise HostError.
     `admin_port`: returns the admin port on which mysqld listens now, or 0. Used when `max_connections` is reached.
-    `listens`: returns whether mysqld listens on its TCP port. Used when the file `unix_socket` is missing.
+    `listens`: returns whether mysqld listens on its TCP port. Used when nothing listens at `unix_socket`.
     `program`: the client name that mysqld shows for the session, for example `raftctl.mysql.sessions.WATCHER`."""
 
     user: str
@@ -229,9 +229,9 @@ def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> C
             return Connection(session, endpoint, timeout)
         except pymysql.MySQLError as error:
             cause = getattr(error, "original_exception", None)
-            if isinstance(cause, FileNotFoundError) and endpoint.listens():
+            if isinstance(cause, FileNotFoundError | ConnectionRefusedError) and endpoint.listens():
                 # mysqld still serves clients over TCP. So it must count as silent and be fenced, not count as dead.
-                raise ConnectTimeout(f"{endpoint}: this socket file is missing, although mysqld runs") from None
+                raise ConnectTimeout(f"{endpoint}: mysqld runs, but this socket file was deleted or replaced") from None
             # The queue of a busy server's unix socket can be full for a moment. Linux then refuses at once, so retry.
             if not isinstance(cause, BlockingIOError) or time.monotonic() >= session.deadline:
                 raise _translate_connect(error, str(endpoint)) from None

@@ -150,7 +150,8 @@ def fenced_by_its_watchdog(stage: Stage, status: ClusterStatus) -> HistoryEntry:
     stage.wait_healthy()
 
     def in_history() -> HistoryEntry | None:
-        return next((e for e in stage.history()[count:] if e.kind == "fenced" and f"watchdog of {old}" in e.why), None)
+        fencings = [entry for entry in stage.history()[count:] if entry.kind == "fenced"]
+        return next((e for e in fencings if (e.member, e.detail["program"]) == (old, "watchdog")), None)
 
     found = wait_until(in_history, what="the history says so", timeout=60)
     assert found is not None

@@ -264,7 +264,7 @@ def test_a_watchdog_without_its_secrets_fences_all_the_same(stage: Stage) -> Non
         stage.sandbox.start(name, Target.CONTROLLER)
     stage.wait_healthy()
     fenced = wait_until(
-        lambda: [e for e in stage.history()[count:] if e.kind == "fenced" and "watchdog" in e.why],
+        lambda: [e for e in stage.history()[count:] if e.kind == "fenced" and e.detail["program"] == "watchdog"],
         what="the watchdog's fencing in the history",
         timeout=60,
     )
@@ -341,7 +341,10 @@ def test_a_mysqld_without_its_socket_is_killed_at_a_planned_stop(stage: Stage) -
     stage.sandbox.stop(replica, Target.MYSQLD)
     stage.sandbox.start(replica, Target.MYSQLD)
     stage.wait_healthy()
-    wait_until(lambda: f"pre-stop of {replica}" in str(stage.history()[count:]), what="the fencing is recorded")
+    wait_until(
+        lambda: (replica, "pre-stop command") in [(e.member, e.detail.get("program")) for e in stage.history()[count:]],
+        what="the fencing is recorded",
+    )
 
 
 def test_a_primary_without_its_socket_is_fenced_and_not_taken_for_dead(stage: Stage) -> None:
@@ -356,7 +359,8 @@ def test_a_primary_without_its_socket_is_fenced_and_not_taken_for_dead(stage: St
                 conn.execute("KILL %s", (row["id"],))
 
     def is_fenced_by_its_controller() -> bool:
-        return any((e.kind, e.member) == ("fenced", old) and "watchdog" not in e.why for e in stage.history()[count:])
+        fencings = [entry for entry in stage.history()[count:] if entry.kind == "fenced"]
+        return any((entry.member, entry.detail["program"]) == (old, "controller") for entry in fencings)
 
     wait_until(is_fenced_by_its_controller, what=f"the controller of {old} fences mysqld", timeout=60)
     stage.wait_healthy()

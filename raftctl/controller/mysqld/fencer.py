@@ -49,7 +49,7 @@ class Fencer:
             self._failures = 0 if result.fenced else self._failures + 1
             if belongs_in_history(self._failures):
                 why = f"{why}; {self._failures} attempts failed" if self._failures > 1 else why
-                self._history.add(result.kind, why, detail=result.detail())
+                self._history.add(result.kind, why, detail=result.detail(by="controller"))
             if not result.fenced:
                 await asyncio.sleep(RETRY_SECONDS)
             return result.fenced

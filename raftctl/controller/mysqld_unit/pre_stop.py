@@ -146,7 +146,7 @@ class _PlannedStop:
         why = "a planned stop, and no member could take over"
         fenced = FencingEscalation(endpoint=self._endpoint, services=self._services).run()
         with contextlib.suppress(OSError):  # a full disk: only the history entry is lost
-            note_fencing(self._files, by=f"pre-stop of {self._config.node}", why=why, fenced=fenced)
+            note_fencing(self._files, by="pre-stop command", why=why, fenced=fenced)
         if not fenced.killed:
             self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
         return fenced

@@ -28,15 +28,15 @@ def remembered(directory: str | Path) -> int:
 
 
 def mysqld_listens(directory: str | Path, port: int) -> bool:
-    """Whether mysqld's Linux user listens on this TCP port, at any address. False if that user is unknown.
+    """Whether mysqld may be listening on this TCP port. True in case of doubt: nobody fences a dead mysqld.
 
-    The user matters, because a proxy may listen on the same port at another address."""
+    A listener of another Linux user does not count. It may be a proxy on the same port at another address."""
     try:
-        owner = json.loads((Path(directory) / FILES).read_bytes())["owner"]
         listeners = _listeners("tcp") | _listeners("tcp6")
+        users = {user for address, user in listeners.items() if address.endswith(f":{port:04X}")}
+        return bool(users) and json.loads((Path(directory) / FILES).read_bytes())["owner"] in users
     except (OSError, ValueError, KeyError):
-        return False
-    return any(address.endswith(f":{port:04X}") and user == owner for address, user in listeners.items())
+        return True
 
 
 def _listeners(table: str) -> dict[str, int]:

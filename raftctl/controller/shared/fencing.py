@@ -16,6 +16,7 @@ import contextlib
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftctl.errors import HostError, MySQLError
@@ -51,10 +52,10 @@ class Fenced(NamedTuple):
     def kind(self) -> str:
         return "fenced" if self.fenced else "fencing-failed"
 
-    def detail(self) -> dict[str, str | int | float | bool]:
-        """Return every step's outcome and duration, for the history."""
+    def detail(self, *, by: str) -> dict[str, str | int | float | bool]:
+        """Return every step's outcome and duration, for the history. `by`: the program that fenced."""
         outcomes = {step.name: f"{'ok' if step.ok else step.error} ({step.milliseconds} ms)" for step in self.steps}
-        return {**outcomes, "killed": self.killed}
+        return {**outcomes, "killed": self.killed, "program": by}
 
     def __str__(self) -> str:
         done = (f"{s.name} {'ok' if s.ok else f'failed ({s.error})'} in {s.milliseconds} ms" for s in self.steps)
@@ -76,6 +77,7 @@ class FencingEscalation:
         self._services = services
         self._conn: Connection | None = None
         self._process: HeldProcess | None = None
+        self._is_main = False  # whether `_process` is the main process of mysqld's service
         self.executor = ThreadPoolExecutor(1, thread_name_prefix="fencing")
 
     def prepare(self) -> None:
@@ -89,11 +91,15 @@ class FencingEscalation:
             self._hold()
 
     def _hold(self) -> None:
-        """Open a pidfd for mysqld, unless the service's main process is a wrapper such as mysqld_safe."""
+        """Open a pidfd for mysqld, even if it runs below a wrapper such as mysqld_safe, or outside its service."""
         with contextlib.suppress(OSError):
-            pid = self._open.server_pid()
-            if pid is not None and pid == self._pid():
-                self._process = HeldProcess(pid)
+            if (pid := self._open.server_pid()) is None:
+                return
+            process = HeldProcess(pid)
+            self._is_main = pid == self._pid()
+            # A socket still names a pid after another process has got it. Never kill a process of another user.
+            if self._is_main or Path(f"/proc/{pid}").stat().st_uid == self._open.server_user():
+                self._process = process
 
     @property
     def session(self) -> int | None:
@@ -164,8 +170,16 @@ class FencingEscalation:
                 process.kill(timeout=KILL_SECONDS)
             except HostError:  # this process may lack the permission, so ask the service manager
                 self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+                if not process.has_ended():
+                    raise
+                return
+            if not self._is_main:  # a wrapper would restart mysqld without the pre-start check
+                with contextlib.suppress(HostError):
+                    self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
         elif pid is None or self._pid() in (pid, None):
             self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+            if pid is None and self._endpoint.listens():
+                raise HostError("mysqld still listens on its port; if you started it without its service, kill it")
 
     def _step(self, outcomes: list[FencingStep], name: str, run: Callable[[], object]) -> bool:
         began = time.monotonic()

@@ -119,8 +119,7 @@ class WatchdogLink:
     def _take_fencings(self) -> None:
         try:
             for noted in take_fencings(self._files):
-                why = f"{noted['why']} (by the {noted['by']})"
-                self._history.add(str(noted["kind"]), why, detail=dict(noted["detail"]))
+                self._history.add(str(noted["kind"]), str(noted["why"]), detail=dict(noted["detail"]))
         except (OSError, ValueError, KeyError, TypeError) as error:
             logger.warning("cannot read %s: %s", self._files.fencings, error)
 

@@ -71,7 +71,7 @@ def decode(datagram: bytes, kind: type[T]) -> T:
 
 def note_fencing(files: WatchdogFiles, *, by: str, why: str, fenced: Fenced) -> None:
     """Save a fencing result, which the controller adds to the history. Raises OSError."""
-    line = json.dumps({"kind": fenced.kind, "by": by, "why": why, "detail": fenced.detail()}) + "\n"
+    line = json.dumps({"kind": fenced.kind, "why": f"{why} (by the {by})", "detail": fenced.detail(by=by)}) + "\n"
     descriptor = os.open(files.fencings, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     with os.fdopen(descriptor, "a") as file:
         file.write(line)

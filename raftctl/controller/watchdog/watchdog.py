@@ -260,7 +260,7 @@ class Watchdog:
 
     def _note(self, why: str, fenced: Fenced) -> None:
         try:
-            note_fencing(self._files, by=f"watchdog of {self._node}", why=why, fenced=fenced)
+            note_fencing(self._files, by="watchdog", why=why, fenced=fenced)
         except OSError as error:  # a full disk: mysqld is fenced, only the history entry is lost
             logger.warning("cannot write in %s: %s", self._files.memory.parent, error.strerror)
 

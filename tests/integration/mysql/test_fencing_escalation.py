@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import signal
+import socket
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -17,8 +18,8 @@ from raftctl.controller.shared.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.mysql.accounts import ADMIN_USER
-from raftctl.mysql.client import Connection, Endpoint
-from raftctl.mysql.errors import ConnectFailed, ConnectionLost
+from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.errors import ConnectFailed, ConnectionLost, ConnectTimeout
 from raftctl.mysql.fencing import is_read_only
 from raftctl.mysql.semisync import waiting_sessions
 from tests.support.mysql_members import (
@@ -74,6 +75,23 @@ class WrapperServices(ProcessServices):
         return os.getpid() if self._member.server.is_running else None
 
 
+class StoppedServices(ProcessServices):
+    """A service without a process: somebody started mysqld by hand. Like systemd, it then kills nothing."""
+
+    def main_pid(self, unit: Unit, *, timeout: float) -> int | None:
+        return None
+
+    def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
+        pass
+
+
+class BusyServices(StoppedServices):
+    """A service whose own mysqld waits for the data files, because a mysqld that was started by hand has them."""
+
+    def main_pid(self, unit: Unit, *, timeout: float) -> int | None:
+        return os.getpid()
+
+
 class Defender:
     """The fencing of one member, prepared as in a controller."""
 
@@ -82,8 +100,8 @@ class Defender:
         server = member.server
         (server.socket.parent / admin_port.FILES).write_text(json.dumps({"owner": server.socket.stat().st_uid}))
         listens = partial(admin_port.mysqld_listens, server.socket.parent, server.port)
-        endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(server.socket), listens=listens)
-        self.escalation = FencingEscalation(endpoint=endpoint, services=self.services)
+        self.endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(server.socket), listens=listens)
+        self.escalation = FencingEscalation(endpoint=self.endpoint, services=self.services)
         self.escalation.prepare()
 
     def run(self) -> Fenced:
@@ -107,11 +125,11 @@ def all_sessions_taken(member: MySQLMember) -> Iterator[list[Connection]]:
     with contextlib.ExitStack() as stack:
         taken = [stack.enter_context(member.root())]
         taken[0].execute("SET GLOBAL max_connections = 12")
-        for connect in (member.app, member.root) * 2:
+        for log_in in (member.app, member.root) * 2:
             time.sleep(0.2)  # a session that has ended leaves its place free a little later
             with contextlib.suppress(ConnectFailed):
                 while True:
-                    taken.append(stack.enter_context(connect()))
+                    taken.append(stack.enter_context(log_in()))
         yield taken
 
 
@@ -173,8 +191,43 @@ def test_a_frozen_server_is_killed_without_a_service_manager(mysqld_factory: MyS
     assert not db1.server.is_running
 
 
-def test_a_server_below_a_wrapper_is_killed_by_the_service_manager(mysqld_factory: MySQLFactory) -> None:
-    """It ends all processes of its unit, for example those of mysqld_safe."""
+@pytest.mark.parametrize("services", [StoppedServices, BusyServices])
+def test_a_server_outside_its_service_is_killed(mysqld_factory: MySQLFactory, services: type[ProcessServices]) -> None:
+    (db1,) = start_members(mysqld_factory, "db1")
+    defender = Defender(db1, services)
+    db1.server.freeze()
+    fenced = defender.run()
+    assert (fenced.fenced, fenced.killed) == (True, True), fenced
+    assert not db1.server.is_running
+
+
+@pytest.mark.parametrize("services", [StoppedServices, WrapperServices])
+def test_a_process_of_another_user_is_never_killed(
+    mysqld_factory: MySQLFactory, services: type[ProcessServices], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A socket names the process that opened it. That process may have ended, and another one may have its pid."""
+    (db1,) = start_members(mysqld_factory, "db1")
+    monkeypatch.setattr(Connection, "server_user", lambda _: db1.server.socket.stat().st_uid + 1)
+    defender = Defender(db1, services)
+    monkeypatch.setattr(defender.services, "kill", lambda *_, **__: None)
+    db1.server.freeze()
+    defender.run()
+    assert db1.server.is_running
+    db1.server.kill()
+
+
+def test_fencing_fails_if_it_finds_nothing_to_kill(mysqld_factory: MySQLFactory) -> None:
+    (db1,) = start_members(mysqld_factory, "db1")
+    db1.server.freeze()
+    defender = Defender(db1, StoppedServices)
+    fenced = defender.run()
+    assert (fenced.fenced, fenced.killed) == (False, False), fenced
+    db1.server.kill()
+    assert defender.run().fenced
+
+
+def test_a_server_below_a_wrapper_is_killed_with_its_wrapper(mysqld_factory: MySQLFactory) -> None:
+    """The service manager ends all processes of the unit, for example mysqld_safe."""
     (db1,) = start_members(mysqld_factory, "db1")
     defender = Defender(db1, WrapperServices)
     db1.server.freeze()
@@ -235,16 +288,22 @@ def test_a_server_that_restarted_meanwhile_is_not_killed(mysqld_factory: MySQLFa
     assert not escalation.is_writable(if_silent=True)
 
 
-@pytest.mark.parametrize("services", [ProcessServices, WrapperServices])
+@pytest.mark.parametrize(("services", "replaced"), [(ProcessServices, False), (WrapperServices, True)])
 def test_a_server_whose_socket_is_gone_still_serves_others(
-    mysqld_factory: MySQLFactory, services: type[ProcessServices]
+    mysqld_factory: MySQLFactory, services: type[ProcessServices], replaced: bool
 ) -> None:
+    """`replaced`: a second mysqld with the same options has crashed, and has left its own socket file."""
     (db1,) = start_members(mysqld_factory, "db1")
     defender = Defender(db1, services)
     with db1.root() as root:
         db1.server.socket.unlink()
+        if replaced:
+            with socket.socket(socket.AF_UNIX) as other:
+                other.bind(str(db1.server.socket))
         root.execute("KILL %s", (defender.escalation.session,))
         root.execute("SET GLOBAL super_read_only = OFF")
+    with pytest.raises(ConnectTimeout):
+        connect(defender.endpoint, connect_timeout=DEADLINE_S, timeout=DEADLINE_S)
     assert defender.escalation.is_writable(if_silent=True)
     assert not defender.escalation.is_writable(if_silent=False)
     fenced = defender.run()

@@ -41,3 +41,13 @@ def test_only_a_listener_of_mysqlds_user_is_a_sign_of_life(tmp_path: Path, owner
         assert not admin_port.mysqld_listens(tmp_path, port)
         server.listen()
         assert admin_port.mysqld_listens(tmp_path, port) == is_mysqld
+
+
+@pytest.mark.parametrize("content", [None, "", "{}"])
+def test_any_listener_is_a_sign_of_life_if_mysqlds_user_is_unknown(tmp_path: Path, content: str | None) -> None:
+    if content is not None:
+        (tmp_path / admin_port.FILES).write_text(content)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        assert admin_port.mysqld_listens(tmp_path, port)
+    assert not admin_port.mysqld_listens(tmp_path, port)

@@ -143,11 +143,12 @@ def test_each_fencing_is_taken_once(tmp_path: Path) -> None:
     fenced = Fenced(
         fenced=True, killed=True, steps=(FencingStep("connect", ok=False, milliseconds=500, error="no answer"),)
     )
-    note_fencing(files, by="watchdog of db1", why="silence", fenced=fenced)
-    note_fencing(files, by="watchdog of db1", why="still", fenced=fenced._replace(fenced=False))
+    note_fencing(files, by="watchdog", why="silence", fenced=fenced)
+    note_fencing(files, by="watchdog", why="still", fenced=fenced._replace(fenced=False))
     noted = take_fencings(files)
-    assert [(n["kind"], n["why"]) for n in noted] == [("fenced", "silence"), ("fencing-failed", "still")]
-    assert noted[0]["detail"] == {"connect": "no answer (500 ms)", "killed": True}
+    assert [n["kind"] for n in noted] == ["fenced", "fencing-failed"]
+    assert [n["why"] for n in noted] == ["silence (by the watchdog)", "still (by the watchdog)"]
+    assert noted[0]["detail"] == {"connect": "no answer (500 ms)", "killed": True, "program": "watchdog"}
     assert take_fencings(files) == []
 
 
