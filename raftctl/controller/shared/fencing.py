@@ -13,6 +13,7 @@ The controller, `pre-stop` and the watchdog use this module. Avoid heavy imports
 from __future__ import annotations
 
 import contextlib
+import signal
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -32,6 +33,7 @@ OFFLINE_SECONDS: Final = 1.0
 SESSIONS_SECONDS: Final = 1.0
 READ_ONLY_SECONDS: Final = 2.0
 KILL_SECONDS: Final = 5.0
+POLL_SECONDS: Final = 0.05
 
 
 class FencingStep(NamedTuple):
@@ -166,20 +168,27 @@ class FencingEscalation:
         """Kill the given mysqld process. Do not kill a restarted mysqld, because it is read-only."""
         self._conn = None
         if process is not None:
-            try:
-                process.kill(timeout=KILL_SECONDS)
-            except HostError:  # this process may lack the permission, so ask the service manager
-                self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
-                if not process.has_ended():
-                    raise
-                return
-            if not self._is_main:  # a wrapper would restart mysqld without the pre-start check
-                with contextlib.suppress(HostError):
-                    self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+            self._kill_held(process)
         elif pid is None or self._pid() in (pid, None):
             self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
-            if pid is None and self._endpoint.listens():
-                raise HostError("mysqld still listens on its port; if you started it without its service, kill it")
+            deadline = time.monotonic() + KILL_SECONDS
+            while self._endpoint.listens():
+                if time.monotonic() >= deadline:
+                    raise HostError("mysqld still listens on its port; if you started it by hand, kill it")
+                time.sleep(POLL_SECONDS)
+
+    def _kill_held(self, process: HeldProcess) -> None:
+        if not self._is_main:
+            # A wrapper would restart mysqld without the pre-start check. So freeze mysqld, and kill the wrapper first.
+            with contextlib.suppress(HostError, OSError):
+                process.send(signal.SIGSTOP)
+                self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+        try:
+            process.kill(timeout=KILL_SECONDS)
+        except HostError:  # this process may lack the permission, so ask the service manager
+            self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+            if not process.has_ended():
+                raise
 
     def _step(self, outcomes: list[FencingStep], name: str, run: Callable[[], object]) -> bool:
         began = time.monotonic()

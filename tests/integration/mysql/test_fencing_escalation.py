@@ -45,6 +45,7 @@ class ProcessServices:
         self._member = member
         self.signals: list[int] = []
         self.answers = True
+        self.found_it_running = False
 
     def main_pid(self, unit: Unit, *, timeout: float) -> int | None:
         assert unit is Unit.MYSQLD
@@ -56,6 +57,7 @@ class ProcessServices:
         assert unit is Unit.MYSQLD
         if not self.answers:
             raise HostError("the service manager does not answer")
+        self.found_it_running = self._member.server.is_running
         self.signals.append(signal_number)
         self._member.server.kill(signal_number)
 
@@ -216,10 +218,14 @@ def test_a_process_of_another_user_is_never_killed(
     db1.server.kill()
 
 
-def test_fencing_fails_if_it_finds_nothing_to_kill(mysqld_factory: MySQLFactory) -> None:
+@pytest.mark.parametrize("services", [StoppedServices, BusyServices])
+def test_fencing_fails_if_it_cannot_find_the_process(
+    mysqld_factory: MySQLFactory, services: type[ProcessServices], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftctl.controller.shared.fencing.KILL_SECONDS", 0.2)
     (db1,) = start_members(mysqld_factory, "db1")
     db1.server.freeze()
-    defender = Defender(db1, StoppedServices)
+    defender = Defender(db1, services)
     fenced = defender.run()
     assert (fenced.fenced, fenced.killed) == (False, False), fenced
     db1.server.kill()
@@ -234,6 +240,7 @@ def test_a_server_below_a_wrapper_is_killed_with_its_wrapper(mysqld_factory: MyS
     fenced = defender.run()
     assert (fenced.fenced, fenced.killed) == (True, True), fenced
     assert defender.services.signals == [signal.SIGKILL]
+    assert defender.services.found_it_running, "the wrapper would have restarted a mysqld that died before it"
 
 
 @pytest.mark.usefixtures("patient")
