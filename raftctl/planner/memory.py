@@ -16,6 +16,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.actions import (
+    GOALS,
     Action,
     CheckAccounts,
     EnableWrites,
@@ -282,7 +283,7 @@ class Memory:
 
     def failed(self, action: Action, error: str, *, lock_wait: bool = False) -> None:
         """Record that `action` failed. `lock_wait`: it timed out waiting for a lock."""
-        self.failure, self._lock_wait = f"{type(action).__name__}: {error}", lock_wait
+        self.failure, self._lock_wait = f"cannot {GOALS[type(action)]}: {error}", lock_wait
         self.proofs = self.proofs.failed(action)
 
     def accounts_changed(self) -> None:

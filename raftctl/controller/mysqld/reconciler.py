@@ -318,7 +318,7 @@ class MysqldReconciler:
             before = memory.failure
             memory.failed(action, str(error), lock_wait=isinstance(error, LockWaitTimeout))
             if memory.failure != before:  # log a failure only once: the action is retried five times a second
-                logger.warning("action failed: %s", memory.failure)
+                logger.warning("%s", memory.failure)
             return False
         finally:
             self._running = None

@@ -243,8 +243,13 @@ def test_a_failed_action_is_reported_and_tried_again_soon() -> None:
     assert memory.rest_seconds(a_state(), 0.0) == STEADY_SECONDS
     memory.failed(do.StartReceiver(), "no such host")
     memory.observed(a_state(), ProbeResult(1, a_replica()), HEALTHY, 1.0)
-    assert memory.report.note == "StartReceiver: no such host"
+    assert memory.report.note == "cannot start the replication I/O thread: no such host"
     assert memory.rest_seconds(a_state(), 1.0) == RETRY_SECONDS
+
+
+def test_each_action_has_words_for_its_failure() -> None:
+    actions = {*do.Action.__subclasses__(), *do.GroupAction.__subclasses__()} - {do.GroupAction}
+    assert set(do.GOALS) == actions
 
 
 def test_an_error_of_an_earlier_epoch_is_outdated() -> None:
@@ -254,7 +259,7 @@ def test_an_error_of_an_earlier_epoch_is_outdated() -> None:
     memory.failed(do.FreeWriters(), "a switchover refuses it")
     memory.observed(a_state(epoch=3), ProbeResult(1, a_replica()), HEALTHY, 1.0)
     assert memory.report.mysql is not None
-    assert memory.report.mysql.error == "FreeWriters: a switchover refuses it"
+    assert memory.report.mysql.error == "cannot kill the sessions that block super_read_only: a switchover refuses it"
     memory.observed(a_state(epoch=4), ProbeResult(1, a_replica()), HEALTHY, 2.0)
     assert memory.report.mysql.error == ""
 
