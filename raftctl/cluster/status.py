@@ -422,8 +422,8 @@ def failures_tolerated(state: ClusterState | None, rows: tuple[MemberRow, ...], 
         for row in rows
         if row.in_sync_set and row.name != state.primary and row.mysql is not None and _works(row.mysql, k)
     )
-    floor = 0 if state.settings.durability_policy == "available" else k
-    return max(0, min(quorum.reachable - quorum.required, working - floor, working + 1 - state.fence_quorum()))
+    needed = 0 if state.settings.durability_policy == "available" else k
+    return max(0, min(quorum.reachable - quorum.required, working - needed, working + 1 - state.fence_quorum()))
 
 
 def _works(replica: MySQLRow, required_acks: int) -> bool:

@@ -267,7 +267,7 @@ class Membership:
         return tuple(lines)
 
     def _steps_of_leaving(self, state: ClusterState, name: str) -> tuple[str, ...]:
-        lines = [f"{name} hands over to the best replica"] if name == state.primary else []
+        lines = [f"the best replica replaces {name} as the primary (switchover)"] if name == state.primary else []
         if name in state.sync_set:
             lines.append(self._departure(name))
         after = len(state.members) - 1

@@ -26,7 +26,7 @@ def test_a_lost_host_is_replaced_and_the_primary_leaves_under_load(hosts: Contai
         assert orders.wait_healthy().quorum.voters == 3
         assert writer.wait_for(20, 60), orders.story()
 
-        # The primary is removed: it hands over first. It returns with the data that it has.
+        # The primary is removed: it switches over first. It returns with the data that it has.
         old = orders.healthy_primary()
         hosts.raftctl("member", "remove", old, "--yes")
         assert hosts.sql(old, "SELECT @@GLOBAL.super_read_only") == "1"

@@ -65,7 +65,7 @@ def test_add_replace_and_remove_under_load(stage: Stage) -> None:
         assert status.quorum.voters == 4
         assert writer.wait_for(20, 60)
 
-        # The primary is removed: it hands over, stays up and is nobody's any more.
+        # The primary is removed: it switches over, stays up and is nobody's any more.
         old = status.primary
         assert old
         member(stage, "remove", old)

@@ -91,12 +91,12 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if state.phase is Phase.SWITCHOVER and state.previous_primary == me and context.disk_stalled:
         # With a stalled disk, mysqld can neither commit nor become read-only.
         return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
-    hands_over = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
+    steps_down = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
     is_closing = seen.super_read_only and not seen.read_only and not group.is_primary
-    if hands_over or is_closing:
+    if steps_down or is_closing:
         # To become read-only, MySQL waits for clients that lock tables. Meanwhile, all writes of the group wait, and
         # MySQL refuses nearly all other statements.
-        return LocalPlan((FreeWriters(),), note="hands over")
+        return LocalPlan((FreeWriters(),), note="gives up the primary role")
     actions = _keep_locks(state, me, context)
     if state.phase is Phase.SWITCHOVER and state.target == me and not group.is_primary:
         actions += (BecomePrimary(),)

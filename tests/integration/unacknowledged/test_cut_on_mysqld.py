@@ -1,4 +1,4 @@
-"""Cutting the tail of real servers: InnoDB rolls back exactly what is cut."""
+"""Cutting unacknowledged transactions off real servers: InnoDB rolls back exactly what is cut."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def crash_with(member: MySQLMember, statements: list[str], kept: GTIDSet) -> GTI
     files, clients = files_of(member), Clients(len(statements))
     answers = [clients.run(member, sql) for sql in statements]
     lacking = wait_until(
-        lambda: (tail_ := written(member) - kept).count() >= len(statements) and tail_, what="all wait", timeout=30
+        lambda: (extra := written(member) - kept).count() >= len(statements) and extra, what="all wait", timeout=30
     )
     wait_until(lambda: lacking <= held(files), what="all are in the binary log")
     member.server.kill()
@@ -109,10 +109,10 @@ def crash_with(member: MySQLMember, statements: list[str], kept: GTIDSet) -> GTI
     return lacking
 
 
-def cut(files: unacknowledged.ServerFiles, keep: GTIDSet, tails: Path) -> unacknowledged.Cut:
+def cut(files: unacknowledged.ServerFiles, keep: GTIDSet, directory: Path) -> unacknowledged.Cut:
     with unacknowledged.held_down(files), unacknowledged.last_binlog(files) as binlog:
         plan = unacknowledged.plan_cut(binlog, keep)
-        unacknowledged.save(binlog, plan, tails)
+        unacknowledged.save(binlog, plan, directory)
         unacknowledged.apply(binlog, plan, files)
         return plan
 
@@ -244,7 +244,7 @@ def test_after_a_clean_shutdown_nothing_is_cut(mysqld_factory: MySQLFactory) -> 
     assert reason_for_no_cut(files, GTIDSet()) is unacknowledged.NotCutReason.CLEAN_SHUTDOWN
 
 
-def test_a_tail_that_a_start_committed_is_in_an_older_file(mysqld_factory: MySQLFactory) -> None:
+def test_transactions_that_a_start_committed_are_in_an_older_file(mysqld_factory: MySQLFactory) -> None:
     member, kept, files = source_without_replicas(mysqld_factory)
     crash_with(member, ["INSERT INTO t.t (v) VALUES (9)"], kept)
     member.server.start()

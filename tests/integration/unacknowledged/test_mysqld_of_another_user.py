@@ -34,7 +34,7 @@ def make(distribution: MySQLDistribution) -> Iterator[MySQLFactory]:
         yield factory
 
 
-def test_the_tail_is_cut_after_a_moved_binary_log_is_restored(make: MySQLFactory, tmp_path: Path) -> None:
+def test_transactions_are_cut_after_a_moved_binary_log_is_restored(make: MySQLFactory, tmp_path: Path) -> None:
     member, kept, files = source_without_replicas(make)
     assert files.owner == pwd.getpwnam(USER).pw_uid
     lacking = crash_with(member, ["INSERT INTO t.t (v) VALUES (9)"], kept)
@@ -47,6 +47,6 @@ def test_the_tail_is_cut_after_a_moved_binary_log_is_restored(make: MySQLFactory
     assert elsewhere.read_bytes() == contents
 
     elsewhere.rename(binlog)
-    assert cut(files, kept, tmp_path / "tails").gtids == lacking
+    assert cut(files, kept, tmp_path / "saved").gtids == lacking
     member.server.start()
     assert values(member) == [1, 2, 3]

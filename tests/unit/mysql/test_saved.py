@@ -37,31 +37,31 @@ def server(directory: Path) -> ServerFiles:
 
 def test_errant_transactions_are_copied_from_all_files(tmp_path: Path) -> None:
     errant = GTIDSet.parse(f"{B}:1-2")
-    saved = save_transactions(server(tmp_path / "data"), errant, tmp_path / "tails")
+    saved = save_transactions(server(tmp_path / "data"), errant, tmp_path / "saved")
     assert saved.gtids == errant
     copied = [made.transaction(gtid(B, number)) for number in (1, 2)]
     assert Path(saved.path).read_bytes() == MAGIC + made.description(in_use=False) + b"".join(copied)
     assert Path(saved.path).stat().st_mode & 0o077 == 0
-    assert newest(tmp_path / "tails") == saved.path
-    (tmp_path / "tails" / "damaged").write_bytes(b"no binary log")
-    assert saved_in(tmp_path / "tails") == errant
+    assert newest(tmp_path / "saved") == saved.path
+    (tmp_path / "saved" / "damaged").write_bytes(b"no binary log")
+    assert saved_in(tmp_path / "saved") == errant
 
 
 def test_purged_transactions_are_left_out_of_the_copy(tmp_path: Path) -> None:
     files = server(tmp_path / "data")
     Path(files.binlog_index).write_text("./binlog.000002\n")
-    saved = save_transactions(files, GTIDSet.parse(f"{B}:1-2"), tmp_path / "tails")
+    saved = save_transactions(files, GTIDSet.parse(f"{B}:1-2"), tmp_path / "saved")
     assert saved.gtids == GTIDSet.parse(f"{B}:2")
 
 
 def test_no_copy_is_made_if_all_transactions_are_purged(tmp_path: Path) -> None:
     """`status` continues to name the latest copy."""
     files = server(tmp_path / "data")
-    saved = save_transactions(files, GTIDSet.parse(f"{B}:2"), tmp_path / "tails")
+    saved = save_transactions(files, GTIDSet.parse(f"{B}:2"), tmp_path / "saved")
     Path(files.binlog_index).write_text("./binlog.000002\n")
     with pytest.raises(BinlogError, match=f"{B}:1"):
-        save_transactions(files, GTIDSet.parse(f"{B}:1"), tmp_path / "tails")
-    assert [str(path) for path in (tmp_path / "tails").iterdir()] == [saved.path]
+        save_transactions(files, GTIDSet.parse(f"{B}:1"), tmp_path / "saved")
+    assert [str(path) for path in (tmp_path / "saved").iterdir()] == [saved.path]
 
 
 def test_many_small_transactions_do_not_fill_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,21 +79,21 @@ def test_many_small_transactions_do_not_fill_the_disk(tmp_path: Path, monkeypatc
     monkeypatch.setattr(os, "fstatvfs", of_a_small_disk)
     free = size + size // 2
     with pytest.raises(OSError, match="no room"):
-        save_transactions(files, GTIDSet(errant), tmp_path / "tails")
+        save_transactions(files, GTIDSet(errant), tmp_path / "saved")
     assert largest <= free / 2 + io.DEFAULT_BUFFER_SIZE
-    assert list((tmp_path / "tails").iterdir()) == []
+    assert list((tmp_path / "saved").iterdir()) == []
     free = 3 * size
-    assert save_transactions(files, GTIDSet(errant), tmp_path / "tails").gtids == GTIDSet(errant)
+    assert save_transactions(files, GTIDSet(errant), tmp_path / "saved").gtids == GTIDSet(errant)
 
 
 def test_an_empty_directory_has_no_newest_copy(tmp_path: Path) -> None:
-    assert newest(tmp_path / "tails") == ""
-    assert saved_in(tmp_path / "tails") == GTIDSet()
+    assert newest(tmp_path / "saved") == ""
+    assert saved_in(tmp_path / "saved") == GTIDSet()
 
 
 def test_what_the_pre_start_check_saved_is_known(tmp_path: Path) -> None:
     """InnoDB may have committed it already. Then a rebuild removes it, and need not save it again."""
     files = server(tmp_path / "data")
     with last_binlog(files) as binlog:
-        save(binlog, plan_cut(binlog, GTIDSet.parse(f"{A}:1-3,{B}:1-2")), tmp_path / "tails")
-    assert saved_in(tmp_path / "tails") == GTIDSet.parse(f"{A}:4")
+        save(binlog, plan_cut(binlog, GTIDSet.parse(f"{A}:1-3,{B}:1-2")), tmp_path / "saved")
+    assert saved_in(tmp_path / "saved") == GTIDSet.parse(f"{A}:4")

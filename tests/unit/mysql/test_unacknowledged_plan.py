@@ -1,4 +1,4 @@
-"""Planning, saving and cutting the tail that the new primary lacks."""
+"""Planning, saving and cutting the transactions that the new primary lacks."""
 
 from __future__ import annotations
 
@@ -115,10 +115,10 @@ def test_an_index_that_names_nothing(tmp_path: Path) -> None:
     assert reason_of(files, PREVIOUS) is NotCutReason.UNREADABLE
 
 
-def test_the_saved_tail_is_a_complete_binary_log(tmp_path: Path) -> None:
+def test_the_saved_file_is_a_complete_binary_log(tmp_path: Path) -> None:
     files = crashed(tmp_path)
-    cut(files, GTIDSet.parse(f"{A}:1-7"), save_to=tmp_path / "state" / "tails")
-    (path,) = (tmp_path / "state" / "tails").iterdir()
+    cut(files, GTIDSet.parse(f"{A}:1-7"), save_to=tmp_path / "state" / "saved")
+    (path,) = (tmp_path / "state" / "saved").iterdir()
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert path.read_bytes() == made.MAGIC + made.description(in_use=False) + b"".join(
         made.transaction(one(A, n)) for n in (8, 9)
@@ -128,15 +128,15 @@ def test_the_saved_tail_is_a_complete_binary_log(tmp_path: Path) -> None:
 def test_a_crash_after_any_step_is_harmless(tmp_path: Path) -> None:
     """Repeat everything after each step.
 
-    The tail is never removed before it is saved, and the UUID changes first."""
+    Transactions are never removed before they are saved, and the UUID changes first."""
     files = crashed(tmp_path)
     keep = GTIDSet.parse(f"{A}:1-7")
-    tails = tmp_path / "tails"
+    directory = tmp_path / "saved"
     with unacknowledged.last_binlog(files) as binlog:
         plan = unacknowledged.plan_cut(binlog, keep)
-        saved = unacknowledged.save(binlog, plan, tails)
-        assert unacknowledged.save(binlog, plan, tails) == saved
-    assert list(tails.iterdir()) == [saved]
+        saved = unacknowledged.save(binlog, plan, directory)
+        assert unacknowledged.save(binlog, plan, directory) == saved
+    assert list(directory.iterdir()) == [saved]
     unacknowledged.renew_uuid(files)
     assert made.held(files) == GTIDSet.parse(f"{A}:1-9")
     cut(files, keep)

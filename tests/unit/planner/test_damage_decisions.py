@@ -68,14 +68,14 @@ def test_a_damaged_member_does_not_join_the_sync_set() -> None:
     assert decide(state, a_view(state, reports=[damaged("db2", state=state)])).command is None
 
 
-def test_a_damaged_primary_hands_over() -> None:
+def test_a_damaged_primary_switches_over() -> None:
     state = a_state()
     command = decide(state, a_view(state, reports=[damaged("db1", state=state)])).command
     assert isinstance(command, BeginSwitchover)
     assert SAID in command.why
 
 
-def test_a_damaged_primary_hands_over_only_to_a_sound_replica() -> None:
+def test_a_damaged_primary_switches_over_only_to_a_sound_replica() -> None:
     state = a_state()
     reports = [damaged(m, state=state) for m in ("db1", "db2")]
     assert unfit(state, a_view(state, reports=reports), "db2").reason is Reason.DAMAGED_DATA

@@ -158,7 +158,7 @@ def test_a_member_that_left_the_group_is_locked_out_unless_it_is_rebuilt() -> No
     assert isinstance(decided(MySQLState.DOWN), c.Lockout)
 
 
-def test_a_member_with_damaged_data_is_rebuilt_and_a_primary_hands_over_first() -> None:
+def test_a_member_with_damaged_data_is_rebuilt_and_a_primary_switches_over_first() -> None:
     for name, command in (("db3", c.BeginRebuild), ("db1", c.BeginSwitchover)):
         report = a_report(name, state=STATE, seen=seen_by(name))
         assert report.mysql

@@ -144,7 +144,7 @@ def _former_primary() -> Host:
     return host
 
 
-def _former_primary_with_a_tail() -> Host:
+def _former_primary_with_extra_transactions() -> Host:
     host = _former_primary()
     host.mine.begin()
     host.mine.progress(content=99)
@@ -182,7 +182,7 @@ SITUATIONS = {
     "promoted": _promoted,
     "follower": _follower,
     "former primary": _former_primary,
-    "former primary with a tail": _former_primary_with_a_tail,
+    "former primary with extra transactions": _former_primary_with_extra_transactions,
     "stands by": _stands_by,
     "previous primary in a switchover": lambda: _demoted(Phase.SWITCHOVER),
     "previous primary in a failover": lambda: _demoted(Phase.FAILOVER),
@@ -234,8 +234,8 @@ def test_the_order_in_which_a_promoted_member_enables_writes() -> None:
     ]
 
 
-def test_a_tail_is_fenced_then_rebuilt() -> None:
-    host = _former_primary_with_a_tail()
+def test_a_server_with_extra_transactions_is_fenced_then_rebuilt() -> None:
+    host = _former_primary_with_extra_transactions()
     done = host.run()
     kinds = [type(action) for action in done]
     assert kinds.index(do.Fence) < kinds.index(do.Rebuild) < kinds.index(do.PointTo)

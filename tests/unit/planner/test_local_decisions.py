@@ -457,7 +457,7 @@ CASES = {
         (do.PointTo("db2"), do.StartReceiver(), do.StartApplier()),
         a_context(primary_executed=gtids("A:1-100")),
     ),
-    "transactions that the primary has not applied yet are no tail": Case(
+    "transactions that the primary has not applied yet are not extra": Case(
         a_state(primary="db2", required_gtids=gtids("A:1-100")),
         "db3",
         a_replica(channel=a_channel(receiver="OFF")),
@@ -536,7 +536,7 @@ CASES = {
         (do.Rebuild("db1", "a CLONE did not finish"),),
         a_context(incomplete=True),
     ),
-    "a tail is removed by a rebuild": Case(
+    "extra transactions are removed by a rebuild": Case(
         ADMITTED,
         "db3",
         a_replica(executed="A:1-100,C:1-2", channel=None, semi_sync=SILENT),
@@ -589,7 +589,7 @@ CASES = {
         (),
         a_context(primary_executed=gtids("A:1-120")),
     ),
-    "a member of S with a tail is not rebuilt": Case(
+    "a member of the sync set with extra transactions is not rebuilt": Case(
         STEADY,
         "db3",
         a_replica(executed="A:1-100,C:1-2", channel=None),
@@ -654,14 +654,14 @@ CASES = {
         (do.PointTo("db1"), do.StartReceiver(), do.StartApplier()),
         a_context(password_in_use=False, primary_executed=gtids("A:1-120")),
     ),
-    "transactions received after the comparison are no tail": Case(
+    "transactions received after the comparison are not extra": Case(
         STEADY,
         "db2",
         a_replica(channel=a_channel(receiver="OFF")),
         (do.AskPrimary("db1"),),
         a_context(password_in_use=False, primary_executed=gtids("A:1-100"), receiver_epoch=1),
     ),
-    "transactions received after the comparison are no tail, even without a channel": Case(
+    "transactions received after the comparison are not extra, even without a channel": Case(
         STEADY,
         "db2",
         a_replica(channel=None),
@@ -709,8 +709,8 @@ def test_every_action_occurs() -> None:
     assert used == set(Action.__subclasses__()) - {do.GroupAction}
 
 
-def test_the_tail_is_reported() -> None:
-    case = CASES["a member of S with a tail is not rebuilt"]
+def test_extra_transactions_are_reported() -> None:
+    case = CASES["a member of the sync set with extra transactions is not rebuilt"]
     decided = plan(case.state, case.me, case.seen, case.context)
     assert decided.errant == gtids("C:1-2")
     assert UUIDS["C"] in decided.note
@@ -783,12 +783,12 @@ def test_describe(state: ClusterState, me: str, seen: MySQLObservation, word: My
 
 
 def test_errant_transactions_of_a_replica_are_never_removed() -> None:
-    """A tail after a failover is removed.
+    """Unacknowledged transactions are removed after a failover.
 
     Errant transactions that were found on a replica stay, and it replicates."""
     seen = a_replica(executed="A:1-100,B:1", channel=a_channel(source="db2", receiver="OFF"), semi_sync=SILENT)
     state = a_state(sync_set=("db1", "db2"))
     known = a_context(primary_executed=gtids("A:1-100"), errant=gtids("B:1"))
     assert do.PointTo("db1") in plan(state, "db3", seen, known).actions
-    tail = a_context(primary_executed=gtids("A:1-100"))
-    assert isinstance(plan(state, "db3", seen, tail).actions[0], do.Rebuild)
+    behind = a_context(primary_executed=gtids("A:1-100"))
+    assert isinstance(plan(state, "db3", seen, behind).actions[0], do.Rebuild)

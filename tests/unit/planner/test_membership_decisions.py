@@ -146,7 +146,7 @@ REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
         Reason.WOULD_LOSE_DURABILITY,
         lambda: removal(STEADY, "db2", reports=[LOST]),
     ),
-    "remove a primary that cannot hand over": (
+    "remove a primary that cannot switch over": (
         Reason.NO_TARGET,
         lambda: removal(STEADY, "db1", reports=[LOST, a_report("db2", state=STEADY, errant="C:1")]),
     ),
@@ -347,7 +347,7 @@ def test_a_leaving_member_is_not_admitted_again() -> None:
     assert kinds(state, seen(state, reports=[silent_replica("db3", state)])) == "Reshape"
 
 
-def test_the_primary_hands_over_before_it_leaves() -> None:
+def test_the_primary_switches_over_before_it_leaves() -> None:
     state = a_state(leaving="db1")
     state, verdict = step(state, seen(state))
     assert isinstance(verdict.command, c.BeginSwitchover)

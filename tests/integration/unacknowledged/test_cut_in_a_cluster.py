@@ -98,7 +98,7 @@ def state_directory(stage: Stage, member: str) -> Path:
     return Path(HostLayout(str(stage.sandbox.directory / member)).state)
 
 
-def saved_tails(stage: Stage, member: str) -> set[Path]:
+def saved_files(stage: Stage, member: str) -> set[Path]:
     return set((state_directory(stage, member) / SAVED).glob("*"))
 
 
@@ -134,7 +134,7 @@ def check_cut(stage: Stage, old: str, before: list[HistoryEntry], saved_before: 
         what=f"{old} says what was cut",
     )
     assert [(entry.kind, entry.member) for entry in entries] == [("unacknowledged-removed", old)], stage.story()
-    (saved,) = saved_tails(stage, old) - saved_before
+    (saved,) = saved_files(stage, old) - saved_before
     assert str(saved) == entries[0].detail["saved"]
     removed = GTIDSet.parse(entries[0].detail["gtids"])
     assert removed.count() == entries[0].detail["count"] >= at_least
@@ -153,19 +153,19 @@ def test_a_primary_that_returns_after_the_failover_is_cut(cluster: Stage) -> Non
     with connect_soon(cluster) as conn:
         conn.execute("CREATE TABLE IF NOT EXISTS rows_ (id BIGINT AUTO_INCREMENT PRIMARY KEY, v INT)")
     old, before = crash(cluster, waiting=lambda old: let_commits_wait(cluster, old), restart=False)
-    saved = saved_tails(cluster, old)
+    saved = saved_files(cluster, old)
     cluster.wait_new_primary(old)
     cluster.sandbox.start(old, Target.MYSQLD)
     check_cut(cluster, old, before, saved, at_least=1)
 
 
-def test_the_tail_of_sixteen_writers_is_cut(cluster: Stage) -> None:
+def test_waiting_commits_of_sixteen_writers_are_cut(cluster: Stage) -> None:
     with connect_soon(cluster) as conn:
         conn.execute("CREATE TABLE IF NOT EXISTS rows_ (id BIGINT AUTO_INCREMENT PRIMARY KEY, v INT)")
     saved: set[Path] = set()
 
     def waiting(old: str) -> None:
-        saved.update(saved_tails(cluster, old))
+        saved.update(saved_files(cluster, old))
         let_commits_wait(cluster, old)
 
     for _ in range(int(os.environ.get("RAFTCTL_KILLS", "3"))):
@@ -191,7 +191,7 @@ def test_running_ddl_is_cut(cluster: Stage) -> None:
     saved: set[Path] = set()
 
     def waiting(old: str) -> None:
-        saved.update(saved_tails(cluster, old))
+        saved.update(saved_files(cluster, old))
         log = last_binlog(cluster, old)
         for sql in statements:
             size = log.stat().st_size
@@ -213,7 +213,7 @@ def skip_pre_start_check(cluster: Stage, name: str) -> None:
 
 
 def test_a_member_that_started_without_the_cut_is_rebuilt_with_a_new_uuid(cluster: Stage) -> None:
-    """Without the cut, mysqld commits its tail, and only CLONE removes it.
+    """Without the cut, mysqld commits the unacknowledged transactions, and only CLONE removes them.
 
     No GTID is used again."""
     with connect_soon(cluster) as conn:
