@@ -43,7 +43,7 @@ def find_leader(api: ApiClient, members: Mapping[str, Member]) -> MemberFacts | 
                 return facts
             return f"the leader, {facts.node}, has not applied its whole log"
     silent = [f"{name}: {answer}" for name, answer in answers.items() if isinstance(answer, str)]
-    if len(silent) > len(members) // 2:
+    if 2 * len(silent) >= len(members):
         return f"too few controllers answer ({'; '.join(silent)})"
     return "enough controllers answer, but none of them is the leader"
 

@@ -201,7 +201,8 @@ def apply(binlog: BinlogFile, cut: Cut, files: ServerFiles) -> None:
         renew_uuid(files)
         binlog.truncate(cut.offset)
     except OSError as error:
-        raise NotCut(NotCutReason.NOT_WRITABLE, f"cannot truncate {binlog.path} ({error})") from None
+        why = f"cannot delete auto.cnf or truncate {binlog.path} ({error})"
+        raise NotCut(NotCutReason.NOT_WRITABLE, why) from None
 
 
 def renew_uuid(files: ServerFiles) -> None:

@@ -406,7 +406,7 @@ def continue_without(state: ClusterState, view: ClusterView, missing: Collection
     """Return the advice to give up the `missing` members with `raftctl force-members`.
 
     Return "" if that advice would be wrong or too early. That is so in three cases: the leader has just started,
-    one of these members has a running mysqld, or no other member has data."""
+    one of these members has a running mysqld, or no other data member reports to the leader."""
     survivors = [m for m in sorted(state.members) if m not in missing and view.report(state, m)]
     is_new = view.listening_seconds < state.settings.silence_deadline
     if is_new or not {*survivors} & {*state.data_members} or any(view.up(state, m) for m in missing):

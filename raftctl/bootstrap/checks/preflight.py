@@ -360,7 +360,8 @@ def _network(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
         yield failure(host.name, "network", "mysqld offers no TLS, which replication needs", fix)
     elif not mysql.verifiable:
         what = "replicas cannot verify mysqld's certificate: it has expired, or ssl_ca lacks its issuer"
-        yield failure(host.name, "network", what, "renew it or correct ssl_ca, then run ALTER INSTANCE RELOAD TLS")
+        fix = "renew it or add its issuer to the ssl_ca file, then run ALTER INSTANCE RELOAD TLS"
+        yield failure(host.name, "network", what, fix)
 
 
 def _login(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:

@@ -40,7 +40,7 @@ class Diagnosis(msgspec.Struct, frozen=True):
 
 
 def diagnose(state: ClusterState, view: ClusterView, member: str) -> Diagnosis | None:
-    """Return why `member` counts as failed, None if it works.
+    """Return why `member` counts as failed, None if it does not.
 
     `member` is the primary. During a switchover, it is the previous primary."""
     report = view.report(state, member)

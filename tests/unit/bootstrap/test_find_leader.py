@@ -1,0 +1,19 @@
+"""If there is no leader, `bootstrap` says whether a majority of the controllers answers."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from raftctl.bootstrap.formation import find_leader
+
+FOLLOWER = SimpleNamespace(raft=SimpleNamespace(state="follower"))
+
+
+@pytest.mark.parametrize(("members", "silent", "too_few"), [(3, 1, False), (3, 2, True), (4, 1, False), (4, 2, True)])
+def test_half_of_the_controllers_are_too_few(members: int, silent: int, too_few: bool) -> None:
+    answers: Any = {f"db{number}": "refused" if number < silent else FOLLOWER for number in range(members)}
+    api: Any = SimpleNamespace(fetch_all=lambda *_: answers)
+    assert str(find_leader(api, answers)).startswith("too few" if too_few else "enough")
