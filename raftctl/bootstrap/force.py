@@ -228,12 +228,13 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
         with log_in(own_endpoint(cluster.host(plan.target), secrets)) as conn:
             left -= rules.holdings(observe(conn)) or GTIDSet()
     if left:
-        raise _came_back(f"{plan.target} lacks {left.count()} new transactions: {left}", ForceReason.PLAN_CHANGED)
+        why = f"the planned primary, {plan.target}, lacks {left.count()} new transactions ({left})"
+        raise _came_back(why, ForceReason.PLAN_CHANGED)
 
 
 def _came_back(why: str, reason: ForceReason) -> RefusedError:
     hint = "if `raftctl status` shows that the cluster does not continue by itself, run the command again"
-    return RefusedError(f"a lost host came back, so all hosts remain members: {why}", reason=reason.value, hint=hint)
+    return RefusedError(f"cancelled, because a lost host came back: {why}", reason=reason.value, hint=hint)
 
 
 def _end_old_group(members: Sequence[InventoryHost]) -> None:
@@ -292,7 +293,8 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
         with contextlib.suppress(HostError):
             _start_controller(donor)  # the donor may already have the new log
         names = ", ".join(stopped)
-        state = f". On {names}, the controller stays stopped and mysqld accepts no writes" if names else ""
+        there = "There, the controller stays stopped and mysqld accepts no writes"
+        state = f". The command did not finish on {names}. {there}" if names else ""
         raise HostError(f"{str(error) or 'interrupted'}{state}", hint=hint) from error
 
 

@@ -71,5 +71,5 @@ def newest(cluster: Cluster, timeout: float | None = None) -> list[HistoryEntry]
     found = [answer for answer in answers.values() if not isinstance(answer, str)]
     if not found:
         errors = "; ".join(f"{name}: {answer}" for name, answer in answers.items())
-        raise NoQuorumError(f"no controller of {cluster.name} answers: {errors}", hint="see `raftctl status`")
+        raise NoQuorumError(f"cannot read the history from any controller ({errors})", hint="see `raftctl status`")
     return max(found, key=lambda entries: entries[-1].index if entries else 0)

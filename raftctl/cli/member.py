@@ -313,7 +313,7 @@ class _Request:
         """Return the newest cluster state. Raises NoQuorumError if no controller answers."""
         facts = self._newest()
         if facts is None:
-            raise NoQuorumError(f"no controller of {self.cluster.name} answers", hint="see `raftctl status`")
+            raise NoQuorumError(f"no controller answers in cluster {self.cluster.name}", hint="see `raftctl status`")
         return facts.state
 
     def check_passwords(self) -> None:

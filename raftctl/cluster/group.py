@@ -84,7 +84,7 @@ def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterSta
     """Begin a failover: all members leave the group, and one member bootstraps a new one.
 
     Exception: if a two-member group has lost one member, the survivor (`command.target`) continues alone.
-    raftctl then keeps every other member of the cluster out of the group."""
+    Meanwhile, no other server may join the group."""
     # A second BeginFailover (`group-lost`) makes both members report their GTIDs again. It has two possible reasons.
     # Either the survivor hangs and the lost member is back. Or the primary left the group before it was killed,
     # so the group may have continued without it.

@@ -136,9 +136,9 @@ class State:
     def joining(self) -> bool:
         """Whether this node is new and has not yet received the leader's current list of voters.
 
-        Such a node neither votes nor starts elections. The reason: it may reuse the name of a removed node, so an old
-        list in its incomplete log may name it as a voter. Several such nodes could form a majority of that old list,
-        and elect a leader that lacks committed entries."""
+        Such a node neither votes nor starts elections. While it catches up, its log contains old lists of voters.
+        If it has the name of a removed node, it may find itself in one of these lists. Several such nodes could form
+        a majority of that old list, and elect a leader that lacks committed entries."""
         return self.log.last_index < self.catch_up_index or (not self.config.voters and self.log.last_index == 0)
 
     def join_up_to(self, config_index: int) -> None:

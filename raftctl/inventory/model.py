@@ -125,7 +125,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
             if host.name == name:
                 return host
         raise UsageError(
-            f"{self.name} has no host {name}",
+            f"the inventory has no host {name} in cluster {self.name}",
             hint=f"{self.path} lists {', '.join(host.name for host in self.hosts)}",
         )
 

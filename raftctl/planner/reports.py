@@ -95,7 +95,7 @@ class ReportBook:
 
 
 def awaits_last_writes(state: ClusterState, me: str, report: MemberReport) -> bool:
-    """Whether `me` is a switchover's target, and `report` says that the old primary has stopped."""
+    """Whether `me` is a switchover's target, and the old primary reports that it accepts no more writes."""
     ended = report.member == state.previous_primary and report.fenced_epoch == state.epoch
     return state.phase is Phase.SWITCHOVER and state.target == me and ended
 

@@ -82,11 +82,11 @@ class RaftNode:
       If both are given, the node compacts its log whenever the log has grown by `compact_after_bytes`.
     - `on_role_change(role, term, leader)` runs after one of these three values has changed.
     - `on_fatal` runs if Raft, a disk write or `apply` raises an exception. It must end the process.
-    - `on_superseded` runs if a peer has a higher `incarnation`. This node then stops taking part in Raft.
+    - `on_superseded` runs if `raftctl force-members` has replaced the group. This node then stops taking part in Raft.
 
     `incarnation` is a number that grows each time `raftctl force-members` replaces the group (rule R10).
-    When a node starts, it asks each peer for this number. So a node of the replaced group stops as soon as
-    it reaches a node of the new group. The stopped node cannot help to bring the replaced group back."""
+    When a node starts, it asks each peer for this number. If a peer has a higher number, the node stops.
+    This prevents the replaced group from coming back."""
 
     def __init__(
         self,

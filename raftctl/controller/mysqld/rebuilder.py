@@ -115,7 +115,7 @@ class Rebuilder:
             if rest := lost - saved.gtids:
                 raise MySQLError(f"the binary logs no longer have {rest}")
         except (MySQLError, OSError, BinlogError) as error:
-            why = f"cannot save the transactions that {donor} lacks: {error}"
+            why = f"{me} has transactions that {donor} lacks, and cannot save them before the rebuild: {error}"
             state = self.context.log.state
             if state.may_lack_writes and me not in (*state.rebuilds, *state.joining):
                 fix = f"To delete these transactions and rebuild anyway, run `raftctl member rebuild {me}`"

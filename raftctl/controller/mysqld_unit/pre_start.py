@@ -135,8 +135,11 @@ class PreStartCheck:
                     return
                 unacknowledged.apply(binlog, cut, files)
         except unacknowledged.NotCut as error:
-            self._start(f"no transaction was removed ({error})")
-            if error.reason is not unacknowledged.NotCutReason.NOTHING_LACKS:
+            if error.reason is unacknowledged.NotCutReason.NOTHING_LACKS:
+                self._start(str(error))
+            else:
+                self._open = True
+                self._print(f"starts, but may have unacknowledged transactions. The check cannot remove them: {error}")
                 ask(AddHistory("unacknowledged-kept", str(error), {"reason": error.reason.value}))
             return
         count = cut.gtids.count()

@@ -44,7 +44,8 @@ def founders(state: ClusterState, held: Mapping[str, GTIDSet]) -> list[str]:
     """Return the members that may bootstrap the lost MySQL group again (rule R4).
 
     `held` maps each member of that group to its GTIDs. A member qualifies if it has the union of these sets, and also
-    `state.required_gtids`. Nobody qualifies if any member has lost its data, because it may have been the primary."""
+    `state.required_gtids`. If any member has lost its data, the list is empty. That member may have been the primary,
+    and may have had the only copy of some writes."""
     held = _without_new(state, held)
     if _emptied(state, held):
         return []
@@ -62,7 +63,7 @@ def _without_new(state: ClusterState, held: Mapping[str, GTIDSet]) -> Mapping[st
 
 
 def _emptied(state: ClusterState, held: Mapping[str, GTIDSet]) -> list[str]:
-    """Return the members that have nothing in common with the others, as after a new installation."""
+    """Return the members that share no transaction with the others, for example after a new installation."""
     known = {name: _without(held, name) | state.required_gtids for name in held}
     return [name for name, own in held.items() if known[name] and not known[name] & own]
 

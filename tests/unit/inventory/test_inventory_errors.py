@@ -223,7 +223,7 @@ def test_a_cluster_is_chosen_by_name_when_there_are_several() -> None:
     assert caught.value.hint == "choose one with -c NAME"
     with pytest.raises(UsageError, match="has no cluster c"):
         inventory.cluster("c")
-    with pytest.raises(UsageError, match="a has no host z"):
+    with pytest.raises(UsageError, match="has no host z in cluster a"):
         inventory.cluster("a").host("z")
 
 
