@@ -25,7 +25,7 @@ from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryH
 UNIT: Final = Path(UNIT_DIRECTORY, CONTROLLER_UNIT)
 _NEEDS_OPERATOR: Final = "this needs the inventory and the operator's certificate, and there are none on this host"
 _WHERE: Final = (
-    "run it on the machine where you ran `raftctl bootstrap`, or name its inventory with -i: see docs/security.md"
+    "run it on the machine where you ran `raftctl bootstrap`, or give an inventory with -i (docs/security.md)"
 )
 
 

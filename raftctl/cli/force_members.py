@@ -130,8 +130,8 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
     named = f"To use the members that are up, run `raftctl force-members {' '.join(up)}`" if up else "No member is up"
     hints = {
         ForceReason.EXCLUDED_ANSWERS: "repair each member that still runs. Or use --fence, which needs SSH to it",
-        ForceReason.SURVIVOR_SILENT: "start its controller and mysqld. If an interrupted `force-members` stopped it, "
-        f"run that command again, without `--dry-run`. If it is lost, do not name it. {named}",
+        ForceReason.SURVIVOR_SILENT: "start this member's controller and mysqld. If `force-members` was interrupted, "
+        f"run that command again, without `--dry-run`. If the member is lost, leave out its name. {named}",
         ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",
         ForceReason.UNSOUND_DATA: "name a member with intact data too, or restore a backup: see docs/majority-lost.md",
         ForceReason.NOT_NEEDED: "if writes still fail, see `raftctl status`. Also name every member that an "

@@ -141,7 +141,7 @@ def _two_branches(evidence: Evidence) -> tuple[Issue, ...]:
 def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
     leader = evidence.facts.get(evidence.leader or "")
     texts = leader.held_back if leader is not None else ()
-    return tuple(Issue(IssueCode.HELD_BACK, None, f"the leader waits: {text}") for text in texts)
+    return tuple(Issue(IssueCode.HELD_BACK, None, f"a failover or another change must wait: {text}") for text in texts)
 
 
 def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:

@@ -36,7 +36,7 @@ class Group(msgspec.Struct):
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """A variable's value and the path of the place that defines it."""
+    """A variable's value, and the inventory keys that lead to its definition."""
 
     value: Any
     path: tuple[str, ...]

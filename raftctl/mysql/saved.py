@@ -82,7 +82,7 @@ def saved_in(directory: Path) -> GTIDSet:
 
 
 def newest(directory: Path) -> str:
-    """Return the latest file of removed transactions, "" if there is none."""
+    """Return the newest file in which raftctl has saved transactions, "" if there is none."""
     try:
         files = [(entry.stat().st_mtime, entry.path) for entry in os.scandir(directory) if entry.name[0] != "."]
     except OSError:

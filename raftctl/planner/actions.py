@@ -70,9 +70,9 @@ class ForgetSource(Action, frozen=True):
 
 
 class AskPrimary(Action, frozen=True):
-    """Read the primary's GTID set. A replica uses it to look for its own extra transactions.
+    """Read the primary's GTID set, to find transactions that this replica has and the primary lacks.
 
-    It reads gtid_owned before gtid_executed: a commit that waits for an acknowledgement is only in gtid_owned."""
+    Read gtid_owned before gtid_executed: a commit that waits for an acknowledgement is only in gtid_owned."""
 
     primary: str
 

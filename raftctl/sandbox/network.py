@@ -184,7 +184,7 @@ def require_namespaces() -> None:
         raise HostError("network namespaces need root", hint="run this as root, or use --network loopback")
     for program, package in (("ip", "iproute2"), ("nsenter", "util-linux")):
         if shutil.which(program) is None:
-            raise HostError(f"network namespaces need {program}", hint=f"apt-get install {package}")
+            raise HostError(f"network namespaces need the program `{program}`", hint=f"apt-get install {package}")
 
 
 def _exists(space: str) -> bool:
