@@ -27,7 +27,8 @@ class SupervisorServices:
     def stop(self, unit: Unit, *, timeout: float) -> None:
         deadline = time.monotonic() + timeout
         self._ask(deadline, "stop", unit)
-        while self._status(deadline, unit)["active"]:
+        # Wait for the stop command too, as systemd does. Otherwise it could stop a unit that was started again.
+        while (status := self._status(deadline, unit))["active"] or status["stopping"]:
             self._pause(deadline, f"{unit} did not stop")
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:

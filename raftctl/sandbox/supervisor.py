@@ -111,6 +111,7 @@ class SupervisedUnit:
             "pid": self._process.pid if self._process and running else None,
             "configured": self.may_start(),
             "pre_start": self._in_pre_start,
+            "stopping": self._stopper is not None,
             "masked": self.masked,
             "restarting": self.restart_at is not None,
             "restarts": self._restarts,

@@ -235,3 +235,13 @@ def test_a_malformed_request_gets_an_error_answer(make_host: HostMaker, request_
     with pytest.raises(HostError, match="no unit"):
         host.services.start(Unit.WATCHDOG, timeout=T)
     assert host.services.is_active(Unit.MYSQLD, timeout=T)
+
+
+def test_stop_waits_for_the_stop_command(make_host: HostMaker, tmp_path: Path) -> None:
+    """mysqld may end before its stop command. That command must not find the next mysqld."""
+    pid, done = tmp_path / "pid", tmp_path / "done"
+    stop = shell(f"kill -KILL $(cat {pid}); sleep 0.5; touch {done}")
+    services = make_host(mysqld={"argv": FOREVER, "stop": stop}).services
+    pid.write_text(str(pid_of(services, Unit.MYSQLD)))
+    services.stop(Unit.MYSQLD, timeout=T)
+    assert done.exists()
