@@ -22,7 +22,7 @@ from raftctl.planner.semi_sync.lost_writes import lost_writes
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView, disk_stall
 
-MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, to avoid lowering `required_acks`
+MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, the watchdog has fenced mysqld or the controller is back
 APPLY_SECONDS = 5.0  # a new primary that takes longer to apply what it received may be replaced
 RESTART_SECONDS = 30.0  # a mysqld that crashed or is restarted usually answers again within this time
@@ -314,9 +314,10 @@ def _wait_for_more(
     """Return reasons to delay the promotion briefly, or None to promote now.
 
     Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
-    durability. To avoid that, wait a moment for the other replicas."""
+    durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
-    if made.required_acks >= state.required_acks or not late or view.waited_seconds > MORE_REPORTERS_SECONDS:
+    needed = made.required_acks < state.required_acks or state.target in late
+    if not needed or not late or view.waited_seconds > MORE_REPORTERS_SECONDS:
         return None
     return [Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m) for m in late]
 

@@ -339,6 +339,15 @@ def test_a_requested_target_without_all_transactions_is_not_promoted() -> None:
     assert promote.target == "db2"
 
 
+@pytest.mark.parametrize(("target", "waited", "waits"), [("db3", 0.1, True), ("db3", 1.1, False), ("db2", 0.1, False)])
+def test_a_requested_target_gets_a_moment_to_report(target: str, waited: float, waits: bool) -> None:
+    """Otherwise a second failover could choose the same slow member again, only because it reports first."""
+    state = a_change(Phase.FAILOVER, sync_set=("db2", "db3"), previous_primary="db2", target=target)
+    reports = [a_report("db2", state=state, fenced=True), a_report("db3", state=state)]
+    view = msgspec.structs.replace(a_view(state, reports=reports, missing=["db1"]), version_seconds=waited)
+    assert isinstance(choose(state, view), c.Promote) != waits
+
+
 def test_what_only_the_previous_primary_has_was_never_acknowledged() -> None:
     promote = choose(FAILOVER, fenced(FAILOVER, db1="A:1-105", db2="A:1-100", db3="A:1-100"))
     assert isinstance(promote, c.Promote)
