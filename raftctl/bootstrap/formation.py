@@ -8,19 +8,19 @@ from typing import Final
 
 import msgspec
 
-from raftctl.api_client import ApiClient, CallError
 from raftctl.bootstrap.existing_group import ExistingGroup, kept_priorities, kept_settings
-from raftctl.bootstrap.mysql_login import CALL_SECONDS, log_in
-from raftctl.bootstrap.waiting import poll
+from raftctl.client.api import ApiClient, CallError
+from raftctl.client.mysql_login import CALL_SECONDS, log_in
+from raftctl.client.waiting import poll
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member
 from raftctl.cluster.status_model import ClusterStatus, Health
-from raftctl.controller.shared.config import Secrets
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, data_names
+from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import keep_accounts, remote_users
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.fencing import set_super_read_only

@@ -12,13 +12,13 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import differing, in_use, is_to_be_configured
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, is_current, issue_node
 from raftctl.bootstrap.credentials.files import Credentials
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.bootstrap.install.mysqld_options import option_file, server_id
 from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
 from raftctl.cluster.state import Member, Settings
-from raftctl.controller.shared import config as c
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
+from raftctl.member_files import config as c
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.planner.engines import rules_for
 

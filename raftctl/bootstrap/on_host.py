@@ -6,9 +6,9 @@ import sys
 from typing import Final
 
 from raftctl.bootstrap.install import runtime
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import InventoryHost
+from raftctl.member_files.layout import HostLayout
 
 COMMAND_SECONDS: Final = 30.0
 

@@ -13,10 +13,10 @@ from typing import Final
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials import cluster_ca
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files.layout import HostLayout
 
 _FILES_SECONDS: Final = 30.0
 

@@ -12,18 +12,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec
 
-from raftctl.api_client import ApiClient
-from raftctl.bootstrap import formation, renewal, waiting
+from raftctl.bootstrap import formation, renewal
 from raftctl.bootstrap.checks.finding import Finding, Severity, failures, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.credentials import files as own_files
-from raftctl.bootstrap.existing_group import ExistingGroup, take_over
-from raftctl.bootstrap.host_plan import HostPlan, plan_host
-from raftctl.bootstrap.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
-from raftctl.bootstrap.newcomer import remove_old_controller
-from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
-from raftctl.bootstrap.running import (
+from raftctl.bootstrap.existing_cluster import (
     check_configured,
     check_members,
     check_passwords,
@@ -32,14 +26,20 @@ from raftctl.bootstrap.running import (
     newest_state,
     with_uids,
 )
+from raftctl.bootstrap.existing_group import ExistingGroup, take_over
+from raftctl.bootstrap.host_plan import HostPlan, plan_host
+from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX, seed
-from raftctl.bootstrap.set_up import PreflightError, set_up, start_units, stop_units
+from raftctl.bootstrap.set_up import PreflightError, remove_old_controller, set_up, start_units, stop_units
+from raftctl.client import waiting
+from raftctl.client.api import ApiClient
+from raftctl.client.dial import api_of
+from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, Phase, Settings
 from raftctl.errors import NoQuorumError
-from raftctl.hosts.api_dial import api_of
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.mysql.accounts import replication_user

@@ -6,15 +6,15 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-from raftctl.bootstrap.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.bootstrap.on_host import run_on_host
-from raftctl.bootstrap.waiting import poll
+from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
+from raftctl.client.waiting import poll
 from raftctl.cluster.codec import to_json
-from raftctl.controller.shared.config import Secrets
 from raftctl.errors import MySQLError, RaftctlError
 from raftctl.hosts.reach import services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
+from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Endpoint

@@ -10,19 +10,22 @@ from raftctl.bootstrap.checks.host_facts import mysql_facts
 from raftctl.bootstrap.checks.preflight import wrong_configuration
 from raftctl.bootstrap.host_plan import HostPlan, write_files
 from raftctl.bootstrap.install import system
-from raftctl.bootstrap.install.layout import HostLayout
-from raftctl.bootstrap.mysql_login import CALL_SECONDS, admin_endpoint, log_in
-from raftctl.controller.shared.config import Secrets
+from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in
+from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files import clone_mark
+from raftctl.member_files.config import Secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import kept_settings
 from raftctl.mysql.accounts import ADMIN_USER, create_admin
 from raftctl.planner.engines import rules_for
 from raftctl.secret import Secret
 
 STOP_SECONDS: Final = 15.0
+FILES_SECONDS: Final = 30.0
 
 
 class PreflightError(RefusedError):
@@ -107,3 +110,26 @@ def stop_units(host: InventoryHost) -> None:
     services = services_of(host)
     for unit in reversed(units_of(host)):
         services.stop(unit, timeout=STOP_SECONDS)
+
+
+def remove_old_controller(host: InventoryHost, *, runs: bool) -> None:
+    """Stop the controller of an earlier member on this host and delete its state.
+
+    Otherwise the new member could vote with the old member's Raft log, or bring back the old cluster."""
+    layout = HostLayout(host.directory)
+    machine = reach(host)
+    machine.run(["rm", "-f", layout.config, layout.certificate], timeout=FILES_SECONDS)
+    services = services_of(host)
+    # an interrupted removal can leave units running without a configuration
+    if runs or any(services.is_active(unit, timeout=CALL_SECONDS) for unit in units_of(host)):
+        stop_units(host)
+    for directory in (layout.directory, layout.state):
+        machine.make_dir(directory, mode=0o700)
+    # Keep the saved transactions, because somebody may still need them. Also keep the mark of an incomplete CLONE.
+    kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", clone_mark.FILE]
+    everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
+    machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=FILES_SECONDS)
+    # No controller saw whether that CLONE succeeded. An empty mark makes the new controller repeat the CLONE.
+    the_mark = ["-maxdepth", "1", "-name", clone_mark.FILE]
+    machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=FILES_SECONDS)
+    services.unmask(Unit.CONTROLLER, timeout=CALL_SECONDS)  # `force-members` may have left the unit masked

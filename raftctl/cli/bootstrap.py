@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from raftctl.cli.changes import DryRun, Yes, approve, show_plan
-from raftctl.cli.options import Options, Output, with_options
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.output import Output
 from raftctl.errors import NoQuorumError
 
 if TYPE_CHECKING:
@@ -32,9 +33,9 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     from raftctl.bootstrap.run import TIMEOUT_SECONDS
     from raftctl.bootstrap.run import bootstrap as run
     from raftctl.bootstrap.set_up import PreflightError
-    from raftctl.cli.cluster import open_cluster, requester
-    from raftctl.cli.clusters import managed_cluster
     from raftctl.cli.progress import shown
+    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.client.lookup import managed_cluster
 
     cluster = managed_cluster(options)
     try:

@@ -9,11 +9,12 @@ import typer
 
 from raftctl.cli.changes import DryRun, Yes, approve, require_a_name, show_plan
 from raftctl.cli.completion import members
-from raftctl.cli.options import Options, Output, with_options
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.output import Output
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 
 if TYPE_CHECKING:
-    from raftctl.cli.cluster import Cluster
+    from raftctl.client.cluster import Cluster
     from raftctl.cluster.state import ClusterState
     from raftctl.cluster.status_model import ClusterStatus
 
@@ -50,8 +51,8 @@ def failover(options: Options, to: Target = None, dry_run: DryRun = False, yes: 
 
 
 def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: bool) -> None:
-    from raftctl.cli.cluster import open_cluster, requester
     from raftctl.cli.progress import shown
+    from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
 
     require_a_name(to)
@@ -93,7 +94,7 @@ def _wait(cluster: Cluster, before: ClusterStatus, index: int, deadline: float) 
     """Wait until the failover or switchover has finished, and return the cluster state.
 
     `index`: the Raft log entry that started it. Returns None if the `deadline` passes first."""
-    from raftctl.api_client import CallError
+    from raftctl.client.api import CallError
     from raftctl.cluster.state import Phase
 
     order = list(cluster.in_order(before).values())

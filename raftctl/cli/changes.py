@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from raftctl.cli.options import Output
+from raftctl.cli.output import Output
 from raftctl.errors import RaftctlError, UsageError
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Print the plan and change nothing.")]

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 import typer
 
 from raftctl.cli.app import Command
-from raftctl.cli.options import CommandLineError, Options, Output, with_options
+from raftctl.cli.options import CommandLineError, Options, with_options
+from raftctl.cli.output import Output
 from raftctl.errors import RaftctlError, UsageError
 
 if TYPE_CHECKING:
@@ -79,8 +80,8 @@ def check(
 
 def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list[CheckResult]:
     """Return the result for each cluster, the worst first. Raises UsageError."""
-    from raftctl.cli.cluster import status_of_all
     from raftctl.cli.nagios import Range, Topic, judge
+    from raftctl.client.cluster import status_of_all
 
     if topic not in list(Topic):
         raise UsageError(f"unknown topic {topic}: use {CHECKS}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import io
 from typing import Any
 
 import typer
@@ -21,12 +20,12 @@ def members(ctx: typer.Context) -> list[str]:
 
 def _names(ctx: typer.Context) -> dict[str, list[str]]:
     """Return each cluster's member names. Ignore errors: shell completion must not print them."""
-    from raftctl.cli.clusters import known_clusters
-    from raftctl.cli.options import Options
+    from raftctl.client.lookup import known_clusters
+    from raftctl.client.selection import Selection
     from raftctl.errors import RaftctlError
 
-    with contextlib.suppress(RaftctlError, OSError), contextlib.redirect_stderr(io.StringIO()):
-        found = known_clusters(Options(inventory=_given(ctx, "inventory")))
+    with contextlib.suppress(RaftctlError, OSError):
+        found = known_clusters(Selection(inventory=_given(ctx, "inventory")))
         return {cluster.name: [host.name for host in cluster.hosts] for cluster in found}
     return {}
 

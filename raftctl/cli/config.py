@@ -10,11 +10,12 @@ import typer
 
 from raftctl.cli.app import App
 from raftctl.cli.changes import DryRun, Yes, approve, parse_settings, show_plan
-from raftctl.cli.options import Options, Output, with_options
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.output import Output
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
-    from raftctl.cli.cluster import Cluster
+    from raftctl.client.cluster import Cluster
     from raftctl.cluster.state import ClusterState
 
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
@@ -35,9 +36,9 @@ def show(options: Options) -> None:
     """Show the current settings, and how they differ from the inventory.
 
     Example: raftctl config show"""
-    from raftctl.cli.cluster import open_cluster
-    from raftctl.cli.clusters import OwnCluster
     from raftctl.cli.render import Cell, Column, console, emit, line, table
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.lookup import OwnCluster
     from raftctl.inventory.group_settings import with_kept
     from raftctl.inventory.load import as_written
 
@@ -151,9 +152,9 @@ def _in_editor(text: bytes) -> bytes:
 
 
 def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
-    from raftctl.cli.cluster import open_cluster, requester
-    from raftctl.cli.clusters import require_operator
     from raftctl.cli.render import result
+    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.client.lookup import require_operator
     from raftctl.cluster.request_bodies import SettingsRequest
     from raftctl.inventory.load import as_written, changed_settings
 

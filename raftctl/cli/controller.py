@@ -48,7 +48,7 @@ Branch = Annotated[str, typer.Argument(metavar="BRANCH")]
 def log_end(config: Config) -> None:
     """Print the last position in this host's Raft log as JSON. The controller must be stopped."""
     from raftctl.cluster.codec import to_json
-    from raftctl.controller.shared.forced_log import log_end as end_of
+    from raftctl.member_files.forced_log import log_end as end_of
 
     typer.echo(to_json(end_of(config)))
 
@@ -57,7 +57,7 @@ def log_end(config: Config) -> None:
 def log_state(config: Config) -> None:
     """Print, as JSON, the cluster state that results from this host's whole Raft log."""
     from raftctl.cluster.codec import to_json
-    from raftctl.controller.shared.forced_log import logged_state
+    from raftctl.member_files.forced_log import logged_state
 
     typer.echo(to_json(logged_state(config)))
 
@@ -69,7 +69,7 @@ def become_sole_voter(config: Config) -> None:
     Reads a ForceMembers command as JSON from standard input."""
     from raftctl.cluster.codec import from_json, to_json
     from raftctl.cluster.commands import ForceMembers
-    from raftctl.controller.shared.forced_log import become_sole_voter as branch
+    from raftctl.member_files.forced_log import become_sole_voter as branch
 
     typer.echo(to_json(branch(config, from_json(sys.stdin.buffer.read(), ForceMembers))))
 
@@ -79,7 +79,7 @@ def join_with_empty_log(config: Config, incarnation: Incarnation, branch: Branch
     """Empty this controller's Raft log, so that it can rejoin after `force-members`.
 
     The controller must already be stopped."""
-    from raftctl.controller.shared.forced_log import join_with_empty_log as begin
+    from raftctl.member_files.forced_log import join_with_empty_log as begin
 
     begin(config, incarnation, branch)
 

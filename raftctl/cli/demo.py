@@ -15,7 +15,7 @@ from raftctl.secret import Secret
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from raftctl.cli.cluster import Cluster
+    from raftctl.client.cluster import Cluster
     from raftctl.cluster.status_model import ClusterStatus
     from raftctl.mysql.client import Endpoint
     from raftctl.sandbox.cluster import AnySandbox
@@ -65,7 +65,7 @@ def _story() -> Callable[[str], None]:
 
 def _show(sandbox: AnySandbox, tell: Callable[[str], None]) -> int:
     """Run the demo and return the number of lost acknowledged rows."""
-    from raftctl.cli.cluster import open_cluster
+    from raftctl.client.cluster import open_cluster
     from raftctl.sandbox.writer import Writer
 
     cluster = open_cluster(Options(inventory=sandbox.inventory))
@@ -149,7 +149,7 @@ def read_option_file(path: Path) -> Login:
 
 
 def _endpoint(cluster: Cluster, login: Login) -> Endpoint | None:
-    from raftctl.api_client import split_address
+    from raftctl.client.api import split_address
     from raftctl.mysql.client import Endpoint, unverified_tls
 
     status = cluster.status()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raftctl.cli.options import Options, Output, with_options
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.output import Output
 
 if TYPE_CHECKING:
     from raftctl.bootstrap.checks.finding import Finding
@@ -22,8 +23,8 @@ def doctor(options: Options) -> None:
     from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
     from raftctl.bootstrap.run import examine
     from raftctl.cli.bootstrap import require_any_host
-    from raftctl.cli.clusters import managed_cluster
     from raftctl.cli.render import emit
+    from raftctl.client.lookup import managed_cluster
     from raftctl.errors import RefusedError
 
     cluster = managed_cluster(options)

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.completion import members
-from raftctl.cli.options import Options, Output, with_options
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.output import Output
 
 if TYPE_CHECKING:
     from raftctl.planner.explanation import Explanation
@@ -32,7 +33,7 @@ def explain(options: Options, name: Lost = "") -> None:
     Example: raftctl explain db1
     """
     from raftctl.cli import render
-    from raftctl.cli.cluster import open_cluster
+    from raftctl.client.cluster import open_cluster
     from raftctl.errors import UsageError
     from raftctl.planner.explanation import Explanation
 

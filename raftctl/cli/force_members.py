@@ -52,11 +52,11 @@ def force_members(
 
     Example: raftctl force-members db4 db5 --dry-run
     """
-    from raftctl.bootstrap import force as forced
-    from raftctl.cli.cluster import requester
-    from raftctl.cli.clusters import managed_cluster
     from raftctl.cli.progress import shown
     from raftctl.cli.render import result
+    from raftctl.client.cluster import requester
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.operations import force_members as forced
     from raftctl.planner.engines import rules_for
     from raftctl.planner.forced import ForceReason
 
@@ -99,8 +99,8 @@ def _ask_and_plan(
     """Check all hosts and return the plan for `force-members`. Raises RefusedError.
 
     `names`: the surviving members. If `wakes` is true, this function first starts their controllers."""
-    from raftctl.bootstrap import force as forced
     from raftctl.cli.progress import shown
+    from raftctl.operations import force_members as forced
     from raftctl.planner.engines import rules_for
     from raftctl.planner.forced import judge_force
 

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.options import Options, Output, Since, with_options
+from raftctl.cli.options import Options, Since, with_options
+from raftctl.cli.output import Output
 from raftctl.errors import NoQuorumError
 
 if TYPE_CHECKING:
-    from raftctl.cli.cluster import Cluster
+    from raftctl.client.cluster import Cluster
     from raftctl.cluster.state import HistoryEntry
 
 LAST = 20
@@ -39,8 +40,8 @@ def history(
     Example: raftctl history --since 24h
     """
     from raftctl.cli import render
-    from raftctl.cli.cluster import open_cluster
     from raftctl.cli.history_view import draw, timed
+    from raftctl.client.cluster import open_cluster
 
     entries = timed(newest(open_cluster(options), options.timeout))
     if since is not None:

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.completion import members
-from raftctl.cli.options import Options, Output, Since, with_options
+from raftctl.cli.options import Options, Since, with_options
+from raftctl.cli.output import Output
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -43,8 +44,8 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
 
     Example: raftctl logs db1 db2 --since 10m
     """
-    from raftctl.cli.clusters import OwnCluster, known_cluster
     from raftctl.cli.render import console, emit
+    from raftctl.client.lookup import OwnCluster, known_cluster
     from raftctl.errors import NoQuorumError
     from raftctl.inventory.model import ConnectionType
 
@@ -117,7 +118,7 @@ def _read_all(
     hosts: list[InventoryHost], *, since: float | None, last: int, timeout: float
 ) -> list[list[LogLine] | str]:
     """Read all logs within `timeout` seconds. For a host that fails, return the error."""
-    from raftctl.api_client import in_parallel
+    from raftctl.client.api import in_parallel
 
     found = in_parallel({host.name: host for host in hosts}, lambda host: _read(host, since=since, last=last), timeout)
     return list(found.values())

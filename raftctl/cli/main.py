@@ -70,7 +70,7 @@ class _Program(Group):
 
 
 def _has_cluster() -> bool:
-    from raftctl.cli.clusters import inventory_file
+    from raftctl.client.lookup import inventory_file
 
     try:
         return bool(inventory_file(Options()))

@@ -15,18 +15,19 @@ import typer
 from raftctl.cli.app import App
 from raftctl.cli.changes import DryRun, Yes, approve, show_plan
 from raftctl.cli.completion import members
-from raftctl.cli.options import Options, Output, with_options
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.output import Output
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
-    from raftctl.bootstrap.newcomer import Newcomer
-    from raftctl.cli.cluster import Cluster
+    from raftctl.client.cluster import Cluster
     from raftctl.cluster.facts import MemberFacts
     from raftctl.cluster.gtid import GTIDSet
     from raftctl.cluster.observation import MySQLObservation
     from raftctl.cluster.request_bodies import MemberChange
     from raftctl.cluster.state import ClusterState
     from raftctl.cluster.status_model import ClusterStatus
+    from raftctl.operations.newcomer import Newcomer
 
 app = App(help="List, add, remove, repair and change members.\n\nExample: raftctl member list")
 
@@ -48,7 +49,7 @@ def list_(options: Options) -> None:
     Example: raftctl member list
     """
     from raftctl.cli import render
-    from raftctl.cli.cluster import open_cluster
+    from raftctl.client.cluster import open_cluster
 
     now = open_cluster(options).status(options.timeout)
     rows = [
@@ -108,7 +109,7 @@ def add(
     import msgspec
 
     from raftctl.bootstrap.credentials.files import settled
-    from raftctl.cli.cluster import open_cluster
+    from raftctl.client.cluster import open_cluster
     from raftctl.cluster.request_bodies import AddRequest
 
     host = open_cluster(options).inventory.host(name)
@@ -153,7 +154,7 @@ def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) 
 
 def _look(request: _Request, force_rebuild: str) -> Newcomer:
     """Check the new host. Raises RaftctlError if it is unsuitable or would lose data."""
-    from raftctl.bootstrap.newcomer import Newcomer
+    from raftctl.operations.newcomer import Newcomer
 
     newcomer = Newcomer(request.cluster.inventory, request.name)
     newcomer.require_own_identity(request.observations().items())
@@ -298,7 +299,7 @@ class _Request:
     def __init__(self, options: Options, change: str, body: MemberChange) -> None:
         import msgspec
 
-        from raftctl.cli.cluster import open_cluster, requester
+        from raftctl.client.cluster import open_cluster, requester
         from raftctl.cluster.request_bodies import AddRequest
 
         self.options = options
@@ -318,8 +319,8 @@ class _Request:
 
     def check_passwords(self) -> None:
         """Raise RefusedError if the passwords in the local `secrets.json` are outdated."""
-        from raftctl.bootstrap.running import check_passwords_in_use
-        from raftctl.controller.shared.config import load_secrets
+        from raftctl.bootstrap.existing_cluster import check_passwords_in_use
+        from raftctl.member_files.config import load_secrets
 
         inventory = self.cluster.inventory
         others = [facts for name, facts in self._facts().items() if name != self.name]
@@ -342,8 +343,8 @@ class _Request:
 
     def show_copy_warnings(self) -> None:
         """Print a warning if a copy of the primary's data would be incomplete."""
-        from raftctl.bootstrap.newcomer import copy_warnings
         from raftctl.cli.bootstrap import show_findings
+        from raftctl.operations.newcomer import copy_warnings
 
         show_findings(copy_warnings(self.cluster.inventory, self.now.primary or ""))
 
@@ -425,7 +426,7 @@ class _Request:
 
 def _doing(cluster: Cluster, newest: MemberFacts, name: str) -> str:
     """Describe the current step for the progress line."""
-    from raftctl.api_client import CallError
+    from raftctl.client.api import CallError
 
     state = newest.state
     if newest.held_back:
@@ -448,7 +449,7 @@ def _retire(cluster: Cluster, name: str) -> list[str]:
     """Stop raftctl on the host of a former member and return notes for the user.
 
     A failure is harmless: other controllers ignore a former member, and its mysqld starts read-only."""
-    from raftctl.bootstrap.newcomer import retire
+    from raftctl.operations.newcomer import retire
 
     try:
         retire(cluster.inventory, name)

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-import enum
 import inspect
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, get_args
@@ -24,40 +24,25 @@ import typer
 
 from raftctl.cli.app import COMMON
 from raftctl.cli.completion import clusters
+from raftctl.cli.output import Output
+from raftctl.client.selection import Selection, Via
 
 CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its module depends on the typer version
 
 
-class Output(enum.StrEnum):
-    TABLE = "table"
-    WIDE = "wide"  # a table with all columns, however narrow the terminal is
-    JSON = "json"
-    YAML = "yaml"
-
-
-class Via(enum.StrEnum):
-    """How to reach the members."""
-
-    AUTO = "auto"  # the API, then MySQL if a controller does not answer; through SSH if no controller answers directly
-    API = "api"
-    DIRECT = "direct"
-    SSH = "ssh"
-
-
 @dataclasses.dataclass(frozen=True)
-class Options:
-    """The common options as given.
+class Options(Selection):
+    """The common options as given. With `-o wide`, `output` is TABLE and `wide` is true."""
 
-    None means "not given". Each command has its own default timeout (seconds). With `-o wide`, `output` is TABLE and
-    `wide` is true."""
-
-    inventory: Path | None = None
-    cluster: str | None = None
     output: Output = Output.TABLE
     wide: bool = False
-    timeout: float | None = None
-    via: Via = Via.AUTO
     verbose: bool = False
+
+    def say_ignored(self, path: Path) -> None:
+        from raftctl.cli import render
+
+        text = f"ignored ./{path}, because another user can change it or its directory. To use it: -i {path}"
+        render.line(text, "cyan", label="note: ", file=sys.stderr)
 
 
 def seconds(text: str | float) -> float:

@@ -39,8 +39,8 @@ def resume(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
 
 
 def _change(options: Options, *, paused: bool, reason: str, dry_run: bool) -> None:
-    from raftctl.cli.cluster import open_cluster, requester
     from raftctl.cli.render import result
+    from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import PauseRequest
 
     cluster = open_cluster(options)

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, TextIO
 
 import msgspec
 
-from raftctl.cli.options import Output
+from raftctl.cli.output import Output
 from raftctl.cluster.codec import enc_hook, to_json
-from raftctl.controller.shared.log_lines import printable
+from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
 
 if TYPE_CHECKING:

@@ -36,16 +36,25 @@ def certificates(options: Options, authority: Authority = False, dry_run: DryRun
 
     Example: raftctl rotate certificates --dry-run
     """
-    from raftctl.bootstrap import rotation
+    from raftctl.operations import certificate_rotation
 
-    plan = functools.partial(rotation.plan_certificates, authority=authority)
-    carry_out = functools.partial(rotation.rotate_certificates, authority=authority)
+    plan = functools.partial(certificate_rotation.plan_certificates, authority=authority)
+    carry_out = functools.partial(certificate_rotation.rotate_certificates, authority=authority)
 
     def also(cluster: ClusterInventory) -> str:
-        new_authority = authority or rotation.is_unfinished(cluster.credentials)
+        new_authority = authority or certificate_rotation.is_unfinished(cluster.credentials)
         return ", and its ca.crt to HAProxy and Prometheus" if new_authority else ""
 
-    _rotate(options, "certificates", plan, carry_out, rotation.TIMEOUT_SECONDS, dry_run=dry_run, yes=yes, also=also)
+    _rotate(
+        options,
+        "certificates",
+        plan,
+        carry_out,
+        certificate_rotation.TIMEOUT_SECONDS,
+        dry_run=dry_run,
+        yes=yes,
+        also=also,
+    )
 
 
 @app.command()
@@ -57,7 +66,7 @@ def passwords(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
     Example: raftctl rotate passwords --dry-run
     """
-    from raftctl.bootstrap.password_rotation import TIMEOUT_SECONDS, plan_passwords, rotate_passwords
+    from raftctl.operations.password_rotation import TIMEOUT_SECONDS, plan_passwords, rotate_passwords
 
     _rotate(options, "passwords", plan_passwords, rotate_passwords, TIMEOUT_SECONDS, dry_run=dry_run, yes=yes)
 
@@ -73,9 +82,9 @@ def _rotate(
     yes: bool,
     also: Callable[[ClusterInventory], str] = lambda _: "",
 ) -> None:
-    from raftctl.cli.clusters import managed_cluster
     from raftctl.cli.progress import shown
     from raftctl.cli.render import result
+    from raftctl.client.lookup import managed_cluster
 
     cluster = managed_cluster(options)
     steps = plan(cluster)

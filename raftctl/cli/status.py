@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.options import Options, Output, seconds, with_options
+from raftctl.cli.options import Options, seconds, with_options
+from raftctl.cli.output import Output
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -43,7 +44,7 @@ def status(
     Example: raftctl status --watch
     """
     from raftctl.cli import render, status_view
-    from raftctl.cli.cluster import status_of_all
+    from raftctl.client.cluster import status_of_all
 
     ask = status_of_all(options)
 

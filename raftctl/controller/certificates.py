@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 
 from raftctl import tls
 from raftctl.cluster.facts import CertificateFacts
-from raftctl.controller.shared.config import ApiConfig
-from raftctl.controller.shared.tasks import rest
+from raftctl.controller.process.tasks import rest
 from raftctl.errors import UsageError
+from raftctl.member_files.config import ApiConfig
 from raftctl.raftnode.transport import TLSContexts
 
 logger = logging.getLogger(__name__)

@@ -15,11 +15,11 @@ from raftctl.controller.api.api_port import serving
 from raftctl.controller.api.routes import Api
 from raftctl.controller.certificates import Contexts
 from raftctl.controller.node import Node
-from raftctl.controller.sd_notify import keep_alive, notify
-from raftctl.controller.shared.config import ControllerConfig, Secrets, load, load_secrets
-from raftctl.controller.shared.log_lines import log_to_stderr
-from raftctl.controller.shared.tasks import retried, set_rounds
+from raftctl.controller.process.log_lines import log_to_stderr
+from raftctl.controller.process.sd_notify import keep_alive, notify
+from raftctl.controller.process.tasks import retried, set_rounds
 from raftctl.errors import RaftctlError
+from raftctl.member_files.config import ControllerConfig, Secrets, load, load_secrets
 
 logger = logging.getLogger(__name__)
 

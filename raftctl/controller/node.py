@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl.api_client import split_address
+from raftctl.client.api import split_address
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
@@ -37,14 +37,16 @@ from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
+from raftctl.controller.process import clock
+from raftctl.controller.process.tasks import in_background, retried
 from raftctl.controller.secrets_file import SecretsFile
-from raftctl.controller.shared import admin_port, clock, incarnation
-from raftctl.controller.shared.config import ControllerConfig, Secrets
-from raftctl.controller.shared.tasks import in_background, retried
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.errors import MySQLError
 from raftctl.hosts.local_services import local_services
+from raftctl.member_files import incarnation
+from raftctl.member_files.config import ControllerConfig, Secrets
+from raftctl.mysql import admin_port
 from raftctl.mysql.accounts import ADMIN_USER, FENCER_USER
 from raftctl.mysql.client import Endpoint
 from raftctl.planner.engines import rules_for

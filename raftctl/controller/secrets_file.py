@@ -8,9 +8,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from raftctl.controller.shared.config import Secrets, dump_secrets, load_secrets
-from raftctl.controller.shared.tasks import rest
+from raftctl.controller.process.tasks import rest
 from raftctl.errors import UsageError
+from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.secret import fingerprint
 
 logger = logging.getLogger(__name__)

@@ -18,6 +18,8 @@ from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
 from raftctl.hosts.services import Unit, remaining
 
+# Not /etc/systemd/system: `systemctl mask --runtime` has no effect on units there.
+UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
 CONTROLLER_UNIT: Final = "raftctl-controller.service"
 WATCHDOG_UNIT: Final = "raftctl-watchdog.service"
 MYSQLD_UNIT: Final = "mysql.service"

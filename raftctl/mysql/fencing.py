@@ -1,6 +1,6 @@
 """Fence a mysqld with SQL: make sure that it can no longer acknowledge writes (rule R8).
 
-Each function tries one step. `raftctl.controller.shared.fencing` chooses the next step, up to SIGKILL.
+Each function tries one step. `raftctl.controller.fencing` chooses the next step, up to SIGKILL.
 
 While commits wait for a replica's acknowledgement:
 - SET GLOBAL super_read_only hangs.

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftctl.bootstrap.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret
+from raftctl.client.dial import api_of
+from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import NoQuorumError, UsageError
-from raftctl.hosts.api_dial import api_of
 from raftctl.inventory.model import ClusterInventory
 from raftctl.mysql.client import connect
 from raftctl.secret import Secret

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from raftctl.bootstrap.install.units import NICE
-from raftctl.bootstrap.waiting import on_all
+from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import parse_inventory

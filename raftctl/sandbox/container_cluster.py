@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from raftctl.bootstrap.waiting import on_all
+from raftctl.client.waiting import on_all
 from raftctl.errors import HostError
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_S, AnySandbox, MemberHost

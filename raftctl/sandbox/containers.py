@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.hosts.systemd import SystemdServices
 from raftctl.inventory.model import DIRECTORY
+from raftctl.member_files.layout import HostLayout
 
 if TYPE_CHECKING:
     import docker

@@ -29,8 +29,8 @@ from unittest import mock
 
 from msgspec.structs import replace
 
-from raftctl.cli.cluster import status_of_all
 from raftctl.cli.options import Options
+from raftctl.client.cluster import status_of_all
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.status_model import Health
 from raftctl.errors import MySQLError
@@ -398,7 +398,7 @@ def clusters(system: System) -> Samples:
     hosts = inventory.hosts * 2
     starts = (number % len(inventory.hosts) for number in range(CLUSTERS))
     copies = [replace(inventory, hosts=hosts[start : start + len(inventory.hosts)]) for start in starts]
-    with mock.patch("raftctl.cli.cluster.known_clusters", return_value=copies):
+    with mock.patch("raftctl.client.cluster.known_clusters", return_value=copies):
         Path("/proc/self/clear_refs").write_text("5")  # resets the peak of this process's memory
         began, before = time.monotonic(), _resident_mb(os.getpid())
         found = status_of_all(Options())()

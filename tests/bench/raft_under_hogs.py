@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from raftctl.controller.shared.config import RaftConfig
+from raftctl.member_files.config import RaftConfig
 from tests.bench.systems import Raftctl, Timing
 
 DEFAULTS = RaftConfig(listen="")

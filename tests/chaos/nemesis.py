@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap.newcomer import retire
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.mysql.client import connect
+from raftctl.operations.newcomer import retire
 from raftctl.sandbox.cluster import Target
 from tests.chaos.checker import Lapse
 from tests.chaos.dba import Dba

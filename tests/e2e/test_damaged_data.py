@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.shared import rebuild_mark
+from raftctl.member_files import clone_mark
 from raftctl.mysql.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
@@ -81,5 +81,5 @@ def test_a_copy_whose_first_start_is_interrupted_is_made_again(stage: Stage, dis
 
 
 def starts(directory: Path) -> int:
-    mark = rebuild_mark.load(directory)
+    mark = clone_mark.load(directory)
     return mark.starts if mark else 0

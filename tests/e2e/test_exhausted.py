@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.errors import TooManyConnections
 from raftctl.planner.group.settings import WEIGHT

@@ -10,9 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.api_client import CallError
-from raftctl.bootstrap import force
 from raftctl.bootstrap.on_host import run_on_host
+from raftctl.client.api import CallError
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, MySQLError, RefusedError
@@ -20,6 +19,7 @@ from raftctl.hosts.reach import services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.mysql.client import connect
+from raftctl.operations import force_members
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
 from raftctl.sandbox.cluster import Target
@@ -148,13 +148,13 @@ def test_a_lost_primary_comes_back_at_the_last_moment(stage: Stage) -> None:
         for member in (before.primary, other):
             stage.sandbox.kill(member, Target.HOST)
         stage.wait(lambda s: not s.quorum.ok, "the quorum is lost")
-        probes = force.probe_survivors(inventory, [survivor])
+        probes = force_members.probe_survivors(inventory, [survivor])
         plan = judge_force(rules_for(inventory.engine), inventory.members(), probes, survivors=[survivor])
         assert isinstance(plan, ForcePlan), plan
         stage.sandbox.start(before.primary, Target.HOST)
         assert writer.wait_for(20, 60), stage.story()
         with pytest.raises(RefusedError) as refused:
-            force.force(inventory, plan, by="somebody", progress=print)
+            force_members.force(inventory, plan, by="somebody", progress=print)
         assert refused.value.reason == ForceReason.EXCLUDED_ANSWERS.value
         assert writer.wait_for(20, 60), stage.story()
         stage.sandbox.start(other, Target.HOST)
@@ -289,13 +289,13 @@ def test_the_survivor_fails_while_the_logs_change(stage: Stage, monkeypatch: pyt
 
     with stage.writing() as writer:
         assert writer.wait_for(20, 60)
-        probes = force.probe_survivors(inventory, [survivor])
+        probes = force_members.probe_survivors(inventory, [survivor])
         rules, members = rules_for(inventory.engine), inventory.members()
         plan = judge_force(rules, members, probes, survivors=[survivor], may_fence=True)
         assert isinstance(plan, ForcePlan), plan
-        monkeypatch.setattr(force, "run_on_host", lose_power)
+        monkeypatch.setattr(force_members, "run_on_host", lose_power)
         with pytest.raises(HostError, match="the controller stays stopped"):
-            force.force(inventory, plan, by="somebody", progress=print)
+            force_members.force(inventory, plan, by="somebody", progress=print)
         for member in others:
             with pytest.raises(HostError, match="masked"):
                 services_of(inventory.host(member)).start(Unit.CONTROLLER, timeout=10)

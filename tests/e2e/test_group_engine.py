@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftctl.cli.cluster import open_cluster
 from raftctl.cli.options import Options
+from raftctl.client.cluster import open_cluster
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import MySQLError

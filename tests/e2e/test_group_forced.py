@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.hosts.api_dial import api_of
+from raftctl.client.dial import api_of
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.errant import write_errant

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.cli.cluster import open_cluster
 from raftctl.cli.options import Options
+from raftctl.client.cluster import open_cluster
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.status_model import IssueCode
 from raftctl.hosts.services import Unit

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cli.cluster import open_cluster
 from raftctl.cli.options import Options
+from raftctl.client.cluster import open_cluster
 from raftctl.cluster.status_model import IssueCode
 from raftctl.hosts.services import Unit
 from raftctl.mysql.accounts import replication_user

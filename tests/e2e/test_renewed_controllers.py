@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftctl.api_client import ApiClient
-from raftctl.bootstrap.install.layout import HostLayout
-from raftctl.bootstrap.mysql_login import own_endpoint
+from raftctl.client.api import ApiClient
+from raftctl.client.mysql_login import own_endpoint
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import HistoryEntry
 from raftctl.cluster.status_model import ClusterStatus
-from raftctl.controller.shared.config import Secrets, load_secrets
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
+from raftctl.member_files.config import Secrets, load_secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import remote_users
 from raftctl.mysql.client import Connection, Endpoint, connect
 from raftctl.mysql.errors import AccessDenied

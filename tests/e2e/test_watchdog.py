@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.cluster.state import HistoryEntry
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.mysqld_unit.pre_stop import pre_stop
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.client import connect
 from raftctl.mysql.errors import ConnectionLost, OfflineMode, ServerGone
 from raftctl.mysql.observe import observe

@@ -16,7 +16,7 @@ from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node, issue_operator
 from raftctl.controller.api.routes import Api
 from raftctl.controller.node import Node
-from raftctl.controller.shared.config import Secrets
+from raftctl.member_files.config import Secrets
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import configuration
 

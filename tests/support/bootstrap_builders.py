@@ -9,7 +9,7 @@ import msgspec
 from raftctl.bootstrap.checks.host_facts import ServerFacts, UserTables
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member, MemberRole
-from raftctl.controller.shared import config as c
+from raftctl.member_files import config as c
 from raftctl.mysql.server_config import member_settings
 
 

@@ -16,8 +16,8 @@ from typing import cast
 import pytest
 import yaml
 
-from raftctl.cli.cluster import open_cluster
 from raftctl.cli.options import Options
+from raftctl.client.cluster import open_cluster
 from raftctl.mysql.client import Endpoint, unverified_tls
 from raftctl.sandbox.application import create_application
 from raftctl.sandbox.cluster import AnySandbox

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftctl.bootstrap.mysql_login import admin_endpoint, admin_secret
+from raftctl.client.mysql_login import admin_endpoint, admin_secret
 from raftctl.errors import MySQLError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.client import connect

@@ -9,8 +9,8 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from raftctl.cli.cluster import open_cluster
 from raftctl.cli.options import Options
+from raftctl.client.cluster import open_cluster
 from raftctl.cluster.group_view import GroupState
 from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.group import read_view

@@ -21,7 +21,7 @@ from raftctl.controller.coordination.known_members import MemberList, MembersFil
 from raftctl.controller.coordination.messages import Ask, AskMember, MemberMessage, MemberQuestion, MemberRequest
 from raftctl.controller.coordination.operations import OperationResult
 from raftctl.controller.node import Node
-from raftctl.controller.shared.config import Secrets
+from raftctl.member_files.config import Secrets
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address, TLSContexts

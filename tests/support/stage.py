@@ -15,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.api_client import split_address
 from raftctl.cli.changes import parse_settings
-from raftctl.cli.cluster import Cluster, open_cluster
 from raftctl.cli.demo import read_option_file
 from raftctl.cli.history import newest
 from raftctl.cli.options import Options
+from raftctl.client.api import split_address
+from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import HistoryEntry
 from raftctl.cluster.status_model import ClusterStatus
@@ -196,8 +196,8 @@ class Stage:
 
     def own_endpoint(self, member: str) -> Endpoint:
         """Return the controller's account on a member, through its unix socket."""
-        from raftctl.bootstrap.mysql_login import own_endpoint
-        from raftctl.controller.shared.config import load_secrets
+        from raftctl.client.mysql_login import own_endpoint
+        from raftctl.member_files.config import load_secrets
 
         secrets = load_secrets(self.cluster.inventory.credentials / "secrets.json")
         return own_endpoint(self.cluster.inventory.host(member), secrets)

@@ -9,7 +9,7 @@ import sys
 import threading
 
 from raftctl.cluster.codec import first_look
-from raftctl.controller.shared.config import dump, parse_config
+from raftctl.member_files.config import dump, parse_config
 from tests.support.bootstrap_builders import configuration
 
 PROGRAM = """

@@ -9,13 +9,13 @@ import time
 from pathlib import Path
 
 import raftctl
-from raftctl.controller.shared import clock
+from raftctl.controller.process import clock
 
 ROOT = Path(raftctl.__file__).parent
 DECIDING = ("consensus", "cluster", "planner", "raftnode", "controller", "mysql")
 ALLOWED = {
     "controller/coordination/cluster_log.py": "stamps history entries, which people read and nothing decides by",
-    "controller/shared/tasks.py": "lets controllers wake up together; a wrong clock only moves these moments",
+    "controller/process/tasks.py": "lets controllers wake up together; a wrong clock only moves these moments",
     "controller/certificates.py": "certificates expire by the wall clock; it only warns",
 }
 WALL_CLOCK = {("time", "time"), ("time", "time_ns"), ("datetime", "now"), ("datetime", "utcnow"), ("date", "today")}

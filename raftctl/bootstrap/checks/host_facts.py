@@ -9,23 +9,23 @@ from collections.abc import Collection
 
 import msgspec
 
-from raftctl.api_client import in_parallel
 from raftctl.bootstrap.checks.measure import Measures, measure
 from raftctl.bootstrap.checks.own_address import is_loopback_only, own_addresses
 from raftctl.bootstrap.credentials.cluster_ca import days_left, without_chain
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.system import Platform, read_platform
-from raftctl.bootstrap.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
+from raftctl.client.api import in_parallel
+from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.shared import incarnation
-from raftctl.controller.shared.config import ControllerConfig, Secrets, parse_config, parse_secrets
 from raftctl.errors import HostError, MySQLError, RaftctlError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files import incarnation
+from raftctl.member_files.config import ControllerConfig, Secrets, parse_config, parse_secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, GROUP_ADMIN_PRIVILEGES, is_own
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection, Endpoint

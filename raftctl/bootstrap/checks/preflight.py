@@ -15,10 +15,10 @@ from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
 from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
 from raftctl.cluster.issues import CERTIFICATE_WARNING_DAYS
-from raftctl.controller.shared.config import Secrets
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.relations import even_number
+from raftctl.member_files.config import Secrets
 from raftctl.mysql.server_config import Setting, member_settings
 from raftctl.mysql.version import ServerVersion
 from raftctl.planner.engines import rules_for

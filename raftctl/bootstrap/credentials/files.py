@@ -28,9 +28,9 @@ from raftctl.bootstrap.credentials.cluster_ca import (
     issue_operator,
     valid_from,
 )
-from raftctl.controller.shared.config import Secrets, dump_secrets, load_secrets
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.hosts.local import LocalHost
+from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.secret import Secret
 
 NEXT_SECRETS = "secrets-next.json"  # exists during a rotation of the passwords

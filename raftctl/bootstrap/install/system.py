@@ -13,13 +13,13 @@ import msgspec
 
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.install import mysqld_options, runtime, units
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.bootstrap.install.runtime import TargetPython
 from raftctl.errors import HostError
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach
-from raftctl.hosts.systemd import CONTROLLER_UNIT, WATCHDOG_UNIT
+from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.model import PYTHON, InventoryHost
+from raftctl.member_files.layout import HostLayout
 
 CALL_SECONDS: Final = 10.0
 RESTART_SECONDS: Final = 300.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
@@ -93,7 +93,7 @@ class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def replaces_controller(self) -> bool:
         """Whether a running controller must be restarted afterwards."""
-        return self.target is not None or any(file.path.startswith(units.UNIT_DIRECTORY) for file in self.files)
+        return self.target is not None or any(file.path.startswith(UNIT_DIRECTORY) for file in self.files)
 
     @property
     def changes(self) -> list[str]:
@@ -159,11 +159,11 @@ def missing_files(machine: Host, wanted: Sequence[HostFile]) -> tuple[HostFile, 
 
 def _unit_files(host: InventoryHost) -> list[HostFile]:
     layout, program = HostLayout(host.directory), runtime.PROGRAM
-    texts = {f"{units.UNIT_DIRECTORY}/{CONTROLLER_UNIT}": units.controller_unit(layout, program)}
+    texts = {f"{UNIT_DIRECTORY}/{CONTROLLER_UNIT}": units.controller_unit(layout, program)}
     if host.has_mysql:
         drop_in = units.mysqld_drop_in(layout, program)
         texts[f"{units.DROP_IN_DIRECTORY}/{host.mysql_service}.d/raftctl.conf"] = drop_in
-        texts[f"{units.UNIT_DIRECTORY}/{WATCHDOG_UNIT}"] = units.watchdog_unit(layout, program)
+        texts[f"{UNIT_DIRECTORY}/{WATCHDOG_UNIT}"] = units.watchdog_unit(layout, program)
     return [HostFile(path, text.encode(), 0o644) for path, text in texts.items()]
 
 

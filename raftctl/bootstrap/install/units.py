@@ -8,10 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftctl.bootstrap.install.layout import HostLayout
+from raftctl.member_files.layout import HostLayout
 
-# Not /etc/systemd/system: `systemctl mask --runtime` has no effect on units there.
-UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
 DROP_IN_DIRECTORY: Final = "/etc/systemd/system"
 STOP_SECONDS: Final = 60
 NICE: Final = -10  # CPU priority of the controller and the watchdog

@@ -10,9 +10,9 @@ import ssl
 from collections.abc import AsyncIterator
 from typing import Final
 
-from raftctl.api_client import split_address
+from raftctl.client.api import split_address
 from raftctl.controller.api.http_server import web
-from raftctl.controller.shared.log_lines import STRANGERS
+from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.errors import RaftctlError
 from raftctl.listener import Listener
 

@@ -11,7 +11,7 @@ from raftctl.cluster.codec import from_json
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.state import Member
 from raftctl.controller.api.http_server import web
-from raftctl.controller.shared.config import ControllerConfig
+from raftctl.member_files.config import ControllerConfig
 
 BODY_SECONDS: Final = 10.0
 

@@ -42,7 +42,7 @@ from raftctl.controller.coordination.operations import (
 )
 from raftctl.controller.member_facts import member_facts
 from raftctl.controller.node import Node
-from raftctl.controller.shared.log_lines import STRANGERS
+from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.inventory.fields import parse_duration
 from raftctl.planner.engines import rules_for
 from raftctl.tls import peer_subject

@@ -17,7 +17,7 @@ from typing import Final
 
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import History
-from raftctl.controller.shared.tasks import in_background
+from raftctl.controller.process.tasks import in_background
 
 logger = logging.getLogger(__name__)
 

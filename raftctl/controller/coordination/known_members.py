@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.api_client import split_address
+from raftctl.client.api import split_address
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.membership import what_is_wrong
 from raftctl.cluster.state import ClusterState, Member

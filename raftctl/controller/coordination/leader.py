@@ -18,7 +18,7 @@ from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import LeaseGrant, MemberRequest, PreStop, ShowCertificate, WriteHistory
 from raftctl.controller.coordination.operations import OperationResult, refused
-from raftctl.controller.shared.tasks import wait_for
+from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import may_be_granted
 from raftctl.planner.plans import Reshape

@@ -14,12 +14,12 @@ import logging
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
-from raftctl.api_client import split_address
+from raftctl.client.api import split_address
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
-from raftctl.controller.shared.tasks import in_background
+from raftctl.controller.process.tasks import in_background
 from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
 from raftctl.mysql.accounts import FENCER_USER

@@ -14,7 +14,7 @@ from raftctl.cluster.facts import MemberReport, MySQLFacts
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
-from raftctl.controller.shared.tasks import wait_for
+from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
 

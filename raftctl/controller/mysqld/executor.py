@@ -8,16 +8,16 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from raftctl.api_client import split_address
+from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.shared import rebuild_mark
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
+from raftctl.member_files import clone_mark
 from raftctl.mysql import accounts, blockers, clone, fencing, group, kept_settings, replication, semisync
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import AfterClone
@@ -209,7 +209,7 @@ class ActionExecutor:
     def _rebuild(self, conn: Connection, donor: Source) -> None:
         """Clone `donor`. The next pre-start check gives this server a new UUID."""
         directory = self._context.directory
-        was_complete = rebuild_mark.load(directory) is None
+        was_complete = clone_mark.load(directory) is None
         self._cloning(clone.last_clone(conn))
         new_uuid = directory / pre_start_protocol.NEW_UUID
         new_uuid.touch()
@@ -225,7 +225,7 @@ class ActionExecutor:
             if was_complete and not in_group and not isinstance(error, NotVerified):
                 with contextlib.suppress(MySQLError):  # if in doubt, the data count as incomplete
                     if clone.was_refused(conn):
-                        rebuild_mark.remove(directory)
+                        clone_mark.remove(directory)
             raise
         if after is AfterClone.MUST_BE_STARTED:
             self._context.services.start(Unit.MYSQLD, timeout=START_SECONDS)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raftctl.controller.coordination.history import History
-from raftctl.controller.shared.fencing import FencingEscalation, belongs_in_history
+from raftctl.controller.fencing import FencingEscalation, belongs_in_history
 
 logger = logging.getLogger(__name__)
 

@@ -15,10 +15,10 @@ from typing import Final
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.controller.fencing import KILL_SECONDS
+from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
-from raftctl.controller.mysqld.rebuilding import Copy, Rebuilding
-from raftctl.controller.shared.fencing import KILL_SECONDS
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.mysql.binlog import BinlogError
@@ -41,7 +41,7 @@ class Rebuilder:
     copied data are intact. `ended` is called after each attempt with the error, "" if there is none."""
 
     context: MysqldContext
-    rebuilding: Rebuilding
+    clone_watch: CloneWatch
     executor: ActionExecutor
     acting: Executor
     killing: Executor
@@ -52,18 +52,21 @@ class Rebuilder:
     @property
     def running(self) -> bool:
         """Whether a CLONE is running. Nothing else may change mysqld then."""
-        return self.rebuilding.running
+        return self.clone_watch.running
 
     def begin(self, action: do.Rebuild) -> bool:
         """Start a CLONE. Return False if a retry is not due yet, or the start cannot be recorded on disk."""
         now = self.context.clock()
-        is_new = (action.donor, action.why) != (self.rebuilding.donor, self.rebuilding.why)  # new requests do not wait
-        if now < self.rebuilding.not_before and not is_new:
+        is_new = (action.donor, action.why) != (
+            self.clone_watch.donor,
+            self.clone_watch.why,
+        )  # new requests do not wait
+        if now < self.clone_watch.not_before and not is_new:
             return False
         try:
-            self.rebuilding.begin(donor=action.donor, why=action.why, now=now)
+            self.clone_watch.begin(donor=action.donor, why=action.why, now=now)
         except OSError as error:  # without the mark on disk, an interrupted CLONE could count as complete
-            self.rebuilding.failed(now)
+            self.clone_watch.failed(now)
             self.ended(f"CLONE from {action.donor}: {error}")
             return False
         self._task = asyncio.get_running_loop().create_task(self._rebuild(action, self.context.log.state.epoch))
@@ -77,13 +80,13 @@ class Rebuilder:
             await asyncio.get_running_loop().run_in_executor(self.acting, self.executor.carry_out, action)
         except (MySQLError, HostError, OSError) as error:
             failure = f"CLONE from {action.donor}: {error}"
-            self.rebuilding.failed(self.context.clock())
+            self.clone_watch.failed(self.context.clock())
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, NotVerified):
                 # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
                 await self.end_mysqld()
         finally:
-            self.rebuilding.running = False
+            self.clone_watch.running = False
             self.ended(failure)
 
     async def _save_lost(self, donor: str, epoch: int) -> None:
@@ -128,21 +131,21 @@ class Rebuilder:
         """Check the CLONE. If it is complete, record that. If it must be aborted, kill mysqld.
 
         `confirmed` is False after the controller starts, until a majority confirms that `state` is up to date."""
-        rebuilding, now = self.rebuilding, self.context.clock()
+        clone_watch, now = self.clone_watch, self.context.clock()
         if probe.observation or probe.state is MySQLState.DOWN:
-            rebuilding.adopt(clone, now)
+            clone_watch.adopt(clone, now)
         uuid = probe.observation.server_uuid if probe.observation else ""
-        copy = rebuilding.state(clone, sound=self.verdict(uuid, probe.session))
+        copy = clone_watch.state(clone, sound=self.verdict(uuid, probe.session))
         if copy is Copy.COMPLETE:
-            rebuilding.completed()
-            took = f" in {now - rebuilding.began:.1f} s: {rebuilding.why}" if rebuilding.donor else ""
-            why = f"CLONE from {rebuilding.donor or 'the primary'}{took}"
+            clone_watch.completed()
+            took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
+            why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
             self.context.history.add("rebuilt", why, epoch=state.epoch)
-        why = rebuilding.is_futile(state.primary if confirmed else "", clone, now)
-        if confirmed and rebuilding.running and self._is_awaited(state):
+        why = clone_watch.is_futile(state.primary if confirmed else "", clone, now)
+        if confirmed and clone_watch.running and self._is_awaited(state):
             why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
         if why:
-            logger.warning("aborting the CLONE from %s: %s", rebuilding.donor, why)
+            logger.warning("aborting the CLONE from %s: %s", clone_watch.donor, why)
             await self.end_mysqld()
         return copy
 

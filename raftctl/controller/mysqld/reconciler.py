@@ -18,6 +18,8 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase, ServerCertificate
+from raftctl.controller.fencing import FencingEscalation
+from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.corruption import CorruptionWatch
 from raftctl.controller.mysqld.disk import DiskWatch
@@ -27,11 +29,9 @@ from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.first_write import record_first_write
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
 from raftctl.controller.mysqld.rebuilder import Rebuilder
-from raftctl.controller.mysqld.rebuilding import Copy, Rebuilding
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, CertificateWatch
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.shared.fencing import FencingEscalation
-from raftctl.controller.shared.tasks import in_background, rest, wait_for
+from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.clone import CloneProgress
 from raftctl.mysql.errors import LockWaitTimeout
@@ -100,9 +100,9 @@ class MysqldReconciler:
         authorities = AuthorityFiles(
             partial(pre_start_protocol.remembered, context.directory), lambda: log.state.certificates
         )
-        self._rebuilding = Rebuilding(context.directory)
+        self._clone_watch = CloneWatch(context.directory)
         self._executor = ActionExecutor(
-            context, authorities=authorities, spare=self._own_sessions, cloning=self._rebuilding.sending
+            context, authorities=authorities, spare=self._own_sessions, cloning=self._clone_watch.sending
         )
 
         self.certificate = CertificateWatch(context, authorities, show=show)
@@ -110,7 +110,7 @@ class MysqldReconciler:
         self.corruption = CorruptionWatch(context, session=lambda: self._last.session, on_change=self.poke)
         self._rebuilder = Rebuilder(
             context=context,
-            rebuilding=self._rebuilding,
+            clone_watch=self._clone_watch,
             executor=self._executor,
             acting=self._acting,
             killing=self._escalation.executor,
@@ -228,7 +228,7 @@ class MysqldReconciler:
 
     async def _probe(self) -> tuple[ProbeResult, CloneProgress | None]:
         def probe() -> tuple[ProbeResult, CloneProgress | None]:
-            return self._observer.probe(with_clone=self._rebuilding.is_marked), self._observer.clone
+            return self._observer.probe(with_clone=self._clone_watch.is_marked), self._observer.clone
 
         return await asyncio.get_running_loop().run_in_executor(self._probing, probe)
 
@@ -244,7 +244,7 @@ class MysqldReconciler:
             unverified=copy is Copy.UNVERIFIED,
             errant=self.errant.known,
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
-            rebuilding=self._rebuilder.running,
+            clone_watch=self._rebuilder.running,
             disk_waits_seconds=self._disk_waits,
             unanswered_seconds=self._observer.unanswered_seconds,
             started_read_only=self.started_read_only,

@@ -17,9 +17,9 @@ from typing import Final
 from raftctl import untrusted_files
 from raftctl.cluster.state import ClusterState, ServerCertificate
 from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.shared.config import load, load_secrets
-from raftctl.controller.shared.tasks import wait_for
+from raftctl.controller.process.tasks import wait_for
 from raftctl.errors import MySQLError
+from raftctl.member_files.config import load, load_secrets
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.certificates import authority_file, read_certificate
 from raftctl.mysql.client import Endpoint, connect

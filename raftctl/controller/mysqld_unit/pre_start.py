@@ -30,9 +30,9 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
     PreStartAnswer,
     Question,
 )
-from raftctl.controller.shared import config, rebuild_mark
-from raftctl.controller.shared.log_lines import printable
+from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
+from raftctl.member_files import clone_mark, config
 from raftctl.mysql import unacknowledged
 from raftctl.mysql.binlog import BinlogError, Unreadable, open_binlog
 from raftctl.planner.pre_start import Start, Wait
@@ -74,7 +74,7 @@ class PreStartCheck:
     def _check(self, files: unacknowledged.ServerFiles) -> None:
         with unacknowledged.held_down(files):
             mark = self._directory / protocol.NEW_UUID
-            rebuilt = rebuild_mark.count_start(self._directory)
+            rebuilt = clone_mark.count_start(self._directory)
             if mark.exists():
                 unacknowledged.renew_uuid(files)
                 mark.unlink()

@@ -11,7 +11,7 @@ import msgspec
 
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.shared.admin_port import FILES
+from raftctl.mysql.admin_port import FILES
 from raftctl.mysql.unacknowledged import ServerFiles
 from raftctl.planner.pre_start import Start, Wait
 

@@ -17,17 +17,16 @@ from pathlib import Path
 from typing import Final
 
 from raftctl import tls
-from raftctl.api_client import ApiClient, CallError
+from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.controller.shared import admin_port
-from raftctl.controller.shared.config import ControllerConfig, load, load_secrets
-from raftctl.controller.shared.fencing import Fenced, FencingEscalation
+from raftctl.controller.fencing import Fenced, FencingEscalation
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import Unit
-from raftctl.mysql import group
+from raftctl.member_files.config import ControllerConfig, load, load_secrets
+from raftctl.mysql import admin_port, group
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.mysql.errors import ServerGone

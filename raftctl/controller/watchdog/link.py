@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raftctl.controller.coordination.history import History
-from raftctl.controller.shared.tasks import rest
+from raftctl.controller.process.tasks import rest
 from raftctl.controller.watchdog.protocol import (
     DATAGRAM_BYTES_MAX,
     Renewal,

@@ -13,7 +13,7 @@ import os
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from raftctl.controller.shared.fencing import Fenced
+from raftctl.controller.fencing import Fenced
 
 DATAGRAM_BYTES_MAX: Final = 4096
 
@@ -24,7 +24,7 @@ T = TypeVar("T")
 class Renewal:
     """The controller's message to the watchdog: do not fence mysqld for the next `seconds`.
 
-    `sent`: the time from which `seconds` count, from `controller.shared.clock`.
+    `sent`: the time from which `seconds` count, from `controller.process.clock`.
     `seconds`: the rest of the primary's lease. If `writable` is False, the controller sends a whole lease.
     `ttl`: the configured length of a lease. 0.0 if no lease is needed: in a MySQL group, or before bootstrap.
     `writable`: True if mysqld might accept writes now.

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
-from raftctl.controller.shared.config import load
 from raftctl.controller.watchdog import watchdog
 from raftctl.errors import UsageError
+from raftctl.member_files.config import load
 
 
 def become_watchdog(config_path: Path) -> NoReturn:

@@ -23,9 +23,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl.controller.shared import admin_port, clock
-from raftctl.controller.shared.fencing import Fenced, FencingEscalation, belongs_in_history
-from raftctl.controller.shared.log_lines import log_to_stderr
+from raftctl.controller.fencing import Fenced, FencingEscalation, belongs_in_history
+from raftctl.controller.process import clock
+from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.watchdog.password import WatchdogPassword
 from raftctl.controller.watchdog.protocol import (
     DATAGRAM_BYTES_MAX,
@@ -40,6 +40,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.hosts.unit_restarter import UnitRestarter
+from raftctl.mysql import admin_port
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Endpoint
 from raftctl.mysql.sessions import WATCHER
@@ -63,7 +64,7 @@ _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4  # <bits/mman-linux.h>
 class Watch:
     """Decides when to restart the controller and when to fence mysqld.
 
-    Times are in seconds, from `controller.shared.clock`. `remembered_ttl` is the saved lease duration, or 0.
+    Times are in seconds, from `controller.process.clock`. `remembered_ttl` is the saved lease duration, or 0.
     A new watchdog waits `remembered_ttl` before it fences, because the primary may still hold a lease."""
 
     def __init__(self, *, remembered_ttl: float, now: float) -> None:

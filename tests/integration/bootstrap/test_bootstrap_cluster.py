@@ -17,13 +17,13 @@ from typing import Any
 import pytest
 import yaml
 
-from raftctl.api_client import ApiClient
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks import host_facts
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.primary import PrimaryRefusal
 from raftctl.bootstrap.run import BootstrapReport, bootstrap
 from raftctl.bootstrap.set_up import PreflightError
+from raftctl.client.api import ApiClient
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld_unit import pre_start_protocol

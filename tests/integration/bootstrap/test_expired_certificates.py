@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from raftctl.bootstrap.credentials import cluster_ca
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory
+from raftctl.member_files.layout import HostLayout
 from raftctl.sandbox.cluster import Sandbox
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.integration.bootstrap.test_bootstrap_cluster import cluster_of, fresh_sandbox, run

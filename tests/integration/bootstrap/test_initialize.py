@@ -6,8 +6,8 @@ from typing import Any, cast
 
 import pytest
 
-from raftctl.api_client import ApiClient
 from raftctl.bootstrap import formation
+from raftctl.client.api import ApiClient
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.mysql.observe import observe

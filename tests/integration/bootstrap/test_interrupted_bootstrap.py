@@ -12,9 +12,9 @@ from pathlib import Path
 import pymysql
 import pytest
 
-from raftctl.cli.cluster import open_cluster
 from raftctl.cli.history import newest
 from raftctl.cli.options import Options
+from raftctl.client.cluster import open_cluster
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.sandbox.cluster import Sandbox, open_or_plan
 from raftctl.sandbox.distribution import MySQLDistribution

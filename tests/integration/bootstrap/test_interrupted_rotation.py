@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from raftctl.bootstrap.credentials import cluster_ca
-from raftctl.bootstrap.install.layout import HostLayout
-from raftctl.bootstrap.mysql_login import own_endpoint
-from raftctl.cli.cluster import Cluster, open_cluster
 from raftctl.cli.options import Options
-from raftctl.controller.shared.config import load_secrets
+from raftctl.client.cluster import Cluster, open_cluster
+from raftctl.client.mysql_login import own_endpoint
 from raftctl.errors import MySQLError
+from raftctl.member_files.config import load_secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.client import connect
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.distribution import MySQLDistribution

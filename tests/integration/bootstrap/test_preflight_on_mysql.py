@@ -18,10 +18,10 @@ from raftctl.bootstrap.install import system
 from raftctl.bootstrap.set_up import set_up
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
-from raftctl.controller.shared.config import Secrets
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
+from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import ADMIN_USER, create_admin
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.sandbox.host import SandboxHost

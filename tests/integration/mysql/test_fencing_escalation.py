@@ -13,10 +13,10 @@ from functools import partial
 
 import pytest
 
-from raftctl.controller.shared import admin_port
-from raftctl.controller.shared.fencing import Fenced, FencingEscalation
+from raftctl.controller.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import Unit
+from raftctl.mysql import admin_port
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Connection, Endpoint, connect
 from raftctl.mysql.errors import ConnectFailed, ConnectionLost, ConnectTimeout
@@ -114,7 +114,7 @@ class Defender:
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """For tests in which every step succeeds: on a busy machine, a late answer would end in a kill."""
     for step in ("CONNECT", "QUERY", "OFFLINE", "SESSIONS", "READ_ONLY"):
-        monkeypatch.setattr(f"raftctl.controller.shared.fencing.{step}_SECONDS", DEADLINE_S)
+        monkeypatch.setattr(f"raftctl.controller.fencing.{step}_SECONDS", DEADLINE_S)
 
 
 def outcomes(fenced: Fenced) -> dict[str, bool]:
@@ -222,7 +222,7 @@ def test_a_process_of_another_user_is_never_killed(
 def test_fencing_fails_if_it_cannot_find_the_process(
     mysqld_factory: MySQLFactory, services: type[ProcessServices], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftctl.controller.shared.fencing.KILL_SECONDS", 0.2)
+    monkeypatch.setattr("raftctl.controller.fencing.KILL_SECONDS", 0.2)
     (db1,) = start_members(mysqld_factory, "db1")
     db1.server.freeze()
     defender = Defender(db1, services)

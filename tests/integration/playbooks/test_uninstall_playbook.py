@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.server_config import member_settings, render
 
 PLAYBOOK = Path(__file__).resolve().parents[3] / "playbooks" / "uninstall.yml"

@@ -11,13 +11,13 @@ from pathlib import Path
 import pymysql
 import pytest
 
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import HistoryEntry
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.errors import MySQLError
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.shared import config as c
 from raftctl.errors import UsageError
+from raftctl.member_files import config as c
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import configuration
 

@@ -13,8 +13,8 @@ import pytest
 
 from raftctl.bootstrap.credentials.cluster_ca import is_accepted
 from raftctl.bootstrap.credentials.files import exclusive, prepare, save, settled
-from raftctl.controller.shared.config import dump_secrets, load_secrets
 from raftctl.errors import RaftctlError, RefusedError, UsageError
+from raftctl.member_files.config import dump_secrets, load_secrets
 
 NOW = dt.datetime.now(dt.UTC)
 

@@ -13,9 +13,9 @@ from raftctl.bootstrap.primary import choose_primary
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine, Settings
-from raftctl.controller.shared.config import Secrets
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
+from raftctl.member_files.config import Secrets
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from raftctl.bootstrap.checks.host_facts import gather_facts
-from raftctl.controller.shared.config import Secrets, dump
 from raftctl.inventory.load import parse_inventory
+from raftctl.member_files.config import Secrets, dump
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import configuration
 

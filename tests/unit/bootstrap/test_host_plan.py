@@ -15,9 +15,9 @@ from raftctl.bootstrap.host_plan import HostPlan, controller_config, plan_host, 
 from raftctl.bootstrap.install.system import Platform
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Settings
-from raftctl.controller.shared import config as c
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
+from raftctl.member_files import config as c
 from tests.support.bootstrap_builders import a_mysql_facts
 
 NOW = dt.datetime.now(dt.UTC)

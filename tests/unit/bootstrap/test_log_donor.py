@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.bootstrap.force import choose_log_donor
-from raftctl.controller.shared.forced_log import LogEnd
 from raftctl.errors import HostError
+from raftctl.member_files.forced_log import LogEnd
+from raftctl.operations.force_members import choose_log_donor
 
 DONORS: dict[str, tuple[dict[str, LogEnd], tuple[str, int]]] = {
     "the longest log": ({"db1": LogEnd(1, 3, 9), "db2": LogEnd(1, 3, 10)}, ("db2", 2)),

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raftctl.bootstrap.password_rotation import uses_old_secrets
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.observation import ReceiverState
+from raftctl.operations.password_rotation import uses_old_secrets
 from tests.support.member_facts import healthy
 
 NEW = "new"

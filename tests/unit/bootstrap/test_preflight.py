@@ -19,8 +19,8 @@ from raftctl.bootstrap.checks.preflight import (
 from raftctl.bootstrap.install.system import Platform
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
-from raftctl.controller.shared.config import Secrets
 from raftctl.inventory.load import parse_inventory
+from raftctl.member_files.config import Secrets
 from raftctl.mysql.server_config import member_settings
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts, configuration

@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from raftctl.bootstrap.install import runtime, units
-from raftctl.bootstrap.install.layout import HostLayout
 from raftctl.bootstrap.install.system import Platform, SystemPlan, plan_system
 from raftctl.hosts.base import Host
 from raftctl.hosts.local import LocalHost
-from raftctl.hosts.systemd import CONTROLLER_UNIT, WATCHDOG_UNIT
+from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import InventoryHost
+from raftctl.member_files.layout import HostLayout
 
 INVENTORY = b"orders: {vars: {raftctl: {}}, hosts: {db1: {ansible_host: 192.0.2.1}}}"
 
@@ -94,5 +94,5 @@ def test_written_units_are_reloaded_and_enabled(host: InventoryHost, disk: Disk)
 
 def test_a_changed_unit_means_that_the_running_controller_is_outdated(host: InventoryHost, disk: Disk) -> None:
     write(disk, plan(host, disk, platform()))
-    disk.write_file(f"{units.UNIT_DIRECTORY}/{CONTROLLER_UNIT}", b"[Service]\n", mode=0o644)
+    disk.write_file(f"{UNIT_DIRECTORY}/{CONTROLLER_UNIT}", b"[Service]\n", mode=0o644)
     assert plan(host, disk, finished(platform())).replaces_controller

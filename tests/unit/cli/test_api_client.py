@@ -13,8 +13,8 @@ import time
 import pytest
 
 from raftctl import tls
-from raftctl.api_client import ANSWER_BYTES_MAX, ApiClient, CallError, in_parallel, split_address
 from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_node, issue_operator
+from raftctl.client.api import ANSWER_BYTES_MAX, ApiClient, CallError, in_parallel, split_address
 from raftctl.cluster.state import Member
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
 from tests.support.fake_controllers import FakeCluster
@@ -227,7 +227,7 @@ def test_post_follows_the_leadership(orders, client):
 
 
 def test_post_to_a_leader_that_is_not_reached(orders, client, monkeypatch):
-    monkeypatch.setattr("raftctl.api_client.LEADER_SECONDS", 0.3)
+    monkeypatch.setattr("raftctl.client.api.LEADER_SECONDS", 0.3)
     members = {"db1": listening(orders, "db1", **{"POST /v1/do": leads("db2")})}
     members["db2"] = member("db2", api=orders.add_down("db2"))
     with pytest.raises(NoQuorumError, match="db1: db2 leads; db2: connection refused"):

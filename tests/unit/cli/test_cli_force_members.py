@@ -8,14 +8,14 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from raftctl.bootstrap import force
 from raftctl.cli.main import app
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
-from raftctl.controller.shared.forced_log import LogEnd
 from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.member_files.forced_log import LogEnd
+from raftctl.operations import force_members
 from raftctl.planner.forced import SurvivorProbe
 from tests.support.member_facts import cluster_state, gtids, healthy, replace, replica_mysqld
 
@@ -37,9 +37,9 @@ def test_the_plan_is_checked_again_after_the_question(orders, monkeypatch, reaso
     orders.serve(healthy())
     answers, plans = iter([ALONE, LATER[reason]]), []
     monkeypatch.setattr("raftctl.cli.force_members._require_name", lambda *_, **__: None)
-    monkeypatch.setattr(force, "wake", lambda *_: None)
-    monkeypatch.setattr(force, "probe_survivors", lambda *_: next(answers))
-    monkeypatch.setattr(force, "force", lambda _, plan, **__: plans.append(plan))
+    monkeypatch.setattr(force_members, "wake", lambda *_: None)
+    monkeypatch.setattr(force_members, "probe_survivors", lambda *_: next(answers))
+    monkeypatch.setattr(force_members, "force", lambda _, plan, **__: plans.append(plan))
     done = CliRunner().invoke(app, ["-i", str(orders.inventory), "force-members", "db2"])
     if reason:
         assert isinstance(done.exception, RefusedError), done
@@ -90,13 +90,13 @@ class Hosts:
 
     def replace(self, monkeypatch, planned, later) -> None:
         """Let `force-members` meet these hosts. `planned` and `later` are their answers before and during the work."""
-        monkeypatch.setattr(force, "wake", lambda *_: None)
-        monkeypatch.setattr(force, "probe_survivors", lambda *_: planned)
-        monkeypatch.setattr(force, "_ask_all", lambda *_: later)
-        monkeypatch.setattr(force, "_secrets", lambda _: None)
-        monkeypatch.setattr(force, "_wait_until_writable", lambda *_, **__: None)
+        monkeypatch.setattr(force_members, "wake", lambda *_: None)
+        monkeypatch.setattr(force_members, "probe_survivors", lambda *_: planned)
+        monkeypatch.setattr(force_members, "_ask_all", lambda *_: later)
+        monkeypatch.setattr(force_members, "_secrets", lambda _: None)
+        monkeypatch.setattr(force_members, "_wait_until_writable", lambda *_, **__: None)
         for name in ("reach", "services_of", "own_endpoint", "log_in", "stop_receiving", "observe", "run_on_host"):
-            monkeypatch.setattr(force, name, getattr(self, name))
+            monkeypatch.setattr(force_members, name, getattr(self, name))
 
 
 def alive(state, *names: str) -> dict[str, SurvivorProbe]:
@@ -202,7 +202,7 @@ def test_no_old_log_is_used_again_once_a_survivor_may_have_the_new_one(orders, m
         assert str(done.exception).startswith(f"{what}. The command did not finish on {', '.join(stay)}. There")
         with monkeypatch.context() as patch:
             seen = alive(FIVE, "db2") | LOST | {"db3": SurvivorProbe(mysql=SEEN, mysql_answers=True)}
-            patch.setattr(force, "probe_survivors", lambda *_: seen)
+            patch.setattr(force_members, "probe_survivors", lambda *_: seen)
             planned = CliRunner().invoke(app, [*command, "--dry-run"])
         assert "run that command again, without `--dry-run`" in planned.exception.hint, "db3 is a good survivor"
     hosts.done.clear()

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftctl.cli import clusters
 from raftctl.cli.options import Options
-from raftctl.controller.shared import config as controller
+from raftctl.client import lookup
 from raftctl.errors import UsageError
+from raftctl.member_files import config as controller
 from tests.support.fake_controllers import FakeCluster
 from tests.support.member_facts import healthy
 
@@ -79,7 +79,7 @@ def here(configuration, tmp_path, monkeypatch):
     """The current directory on db2. Only the controller's unit says where its configuration is."""
     unit = tmp_path / "raftctl-controller.service"
     unit.write_text(f"[Service]\nExecStart=/opt/raftctl/raftctl controller run --config {configuration}\n")
-    monkeypatch.setattr(clusters, "UNIT", unit)
+    monkeypatch.setattr(lookup, "UNIT", unit)
     monkeypatch.delenv("RAFTCTL_INVENTORY", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
     directory = tmp_path / "here"
@@ -89,7 +89,7 @@ def here(configuration, tmp_path, monkeypatch):
 
 
 def test_the_unit_says_where_the_configuration_is(here):
-    assert clusters.known_cluster(Options()).name == "orders"
+    assert lookup.known_cluster(Options()).name == "orders"
 
 
 @pytest.mark.parametrize("how", ["his directory", "his file", "a directory for all", "a file for all"])
@@ -101,7 +101,7 @@ def test_root_ignores_an_inventory_that_another_user_can_change(here, monkeypatc
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setenv("SUDO_UID", str(os.getuid()))
     monkeypatch.setenv("SUDO_GID", str(os.getgid()))
-    assert clusters.known_cluster(Options()).name == "billing"
+    assert lookup.known_cluster(Options()).name == "billing"
     assert capsys.readouterr().err == ""
     changed = here if "directory" in how else inventory
     if "for all" in how:
@@ -113,9 +113,9 @@ def test_root_ignores_an_inventory_that_another_user_can_change(here, monkeypatc
     usual = here.parent / ".config/raftctl/inventory.yaml"
     usual.parent.mkdir(parents=True)
     usual.write_text(inventory.read_text().replace("billing", "stock"))
-    assert clusters.known_cluster(Options()).name == "orders"
+    assert lookup.known_cluster(Options()).name == "orders"
     assert "-i inventory.yaml" in capsys.readouterr().err
-    assert clusters.known_cluster(Options(inventory=Path("inventory.yaml"))).name == "billing"
-    monkeypatch.setattr(clusters, "UNIT", here / "none")  # as on the operator's machine
+    assert lookup.known_cluster(Options(inventory=Path("inventory.yaml"))).name == "billing"
+    monkeypatch.setattr(lookup, "UNIT", here / "none")  # as on the operator's machine
     with pytest.raises(UsageError, match="another user could have changed it"):  # not stock, which nobody asked for
-        clusters.known_cluster(Options())
+        lookup.known_cluster(Options())

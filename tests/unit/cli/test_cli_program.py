@@ -258,5 +258,5 @@ main()"""
 
 
 def test_status_stays_light():
-    modules = "raftctl.cli.cluster, raftctl.cli.render, raftctl.cli.status_view"
+    modules = "raftctl.client.cluster, raftctl.cli.render, raftctl.cli.status_view"
     assert imported(f"import {modules}").isdisjoint([*HEAVY, "pymysql"])

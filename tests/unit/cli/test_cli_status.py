@@ -158,7 +158,7 @@ def test_mysql_alone_is_an_answer(orders, monkeypatch):
     for name in ("db1", "db2", "w1"):
         orders.add_down(name)
     mysqlds = {"db1": primary_mysqld(), "db2": "connection refused"}
-    monkeypatch.setattr("raftctl.cli.direct.ask_mysql", lambda *_, **__: lambda member: mysqlds[member.name])
+    monkeypatch.setattr("raftctl.client.direct.ask_mysql", lambda *_, **__: lambda member: mysqlds[member.name])
     arguments = ["-i", str(orders.inventory), "status", "--via", "direct"]
     done = CliRunner().invoke(app, arguments, env={"COLUMNS": "120"})
     assert (done.exit_code, done.stdout.split("; ")[1].splitlines()[0]) == (0, "quorum and primary unknown")

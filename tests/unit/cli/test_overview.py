@@ -8,9 +8,10 @@ from collections.abc import Callable, Mapping
 
 import pytest
 
-from raftctl.cli import cluster as under_test
-from raftctl.cli.cluster import Cluster, open_cluster, status_of_all
-from raftctl.cli.options import Options, Via
+from raftctl.cli.options import Options
+from raftctl.client import cluster as under_test
+from raftctl.client.cluster import Cluster, open_cluster, status_of_all
+from raftctl.client.selection import Via
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.status import build_status
 from raftctl.cluster.status_model import ClusterStatus, Health

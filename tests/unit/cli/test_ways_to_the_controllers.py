@@ -9,13 +9,13 @@ import pytest
 import yaml
 
 from raftctl import tls
-from raftctl.api_client import ApiClient, dial_directly
-from raftctl.cli.cluster import MEMBER_SECONDS, Cluster
 from raftctl.cli.history import newest
-from raftctl.cli.options import Via
+from raftctl.client.api import ApiClient, dial_directly
+from raftctl.client.cluster import MEMBER_SECONDS, Cluster
+from raftctl.client.dial import either
+from raftctl.client.selection import Via
 from raftctl.cluster.state import HistoryEntry, Member
 from raftctl.errors import HostError, UsageError
-from raftctl.hosts.api_dial import either
 from raftctl.inventory.load import load_inventory
 from tests.support.fake_controllers import FakeCluster
 from tests.support.member_facts import healthy
@@ -94,7 +94,7 @@ def test_what_was_found_for_the_status_is_the_way_of_a_change(cluster_by: MakeCl
 def test_a_leader_that_is_not_reached_directly_is_asked_through_ssh(
     cluster_by: MakeCluster, orders: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftctl.api_client.LEADER_SECONDS", 0.3)
+    monkeypatch.setattr("raftctl.client.api.LEADER_SECONDS", 0.3)
     elsewhere = (503, {"reason": "not-leader", "text": "db1 leads", "leader": "db1"})
     for name in ("db2", "db3"):
         orders.controllers[name].replies["POST /v1/pause"] = elsewhere

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.shared import admin_port
+from raftctl.mysql import admin_port
 from raftctl.mysql.unacknowledged import ServerFiles
 
 ME = os.geteuid()

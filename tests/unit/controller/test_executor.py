@@ -12,12 +12,12 @@ import pytest
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
+from raftctl.controller.mysqld.clone_watch import CloneWatch
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
-from raftctl.controller.mysqld.rebuilding import Rebuilding
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.shared import rebuild_mark
 from raftctl.errors import HostError, MySQLError
+from raftctl.member_files import clone_mark
 from raftctl.mysql import clone
 from raftctl.mysql.client import Endpoint
 from raftctl.mysql.errors import NotVerified, StatementTimeout
@@ -60,16 +60,16 @@ def a_new_controller(
 @pytest.mark.parametrize(
     ("earlier", "error", "refused", "marks"),
     [
-        (None, StatementTimeout("late"), False, {pre_start_protocol.NEW_UUID, rebuild_mark.FILE}),
-        (None, MySQLError("failed"), False, {rebuild_mark.FILE}),
+        (None, StatementTimeout("late"), False, {pre_start_protocol.NEW_UUID, clone_mark.FILE}),
+        (None, MySQLError("failed"), False, {clone_mark.FILE}),
         (None, MySQLError("busy"), True, set()),
-        (rebuild_mark.Mark("db2"), MySQLError("busy"), True, {rebuild_mark.FILE}),
-        (None, NotVerified("mysqld is killed"), True, {rebuild_mark.FILE}),
+        (clone_mark.Mark("db2"), MySQLError("busy"), True, {clone_mark.FILE}),
+        (None, NotVerified("mysqld is killed"), True, {clone_mark.FILE}),
     ],
     ids=["it goes on", "failed", "refused", "refused after a failed one", "not begun"],
 )
 def test_a_refused_clone_leaves_no_mark(
-    earlier: rebuild_mark.Mark | None,
+    earlier: clone_mark.Mark | None,
     error: MySQLError,
     refused: bool,
     marks: set[str],
@@ -82,7 +82,7 @@ def test_a_refused_clone_leaves_no_mark(
         raise error
 
     if earlier:
-        rebuild_mark.save(tmp_path, earlier)
+        clone_mark.save(tmp_path, earlier)
     monkeypatch.setattr(clone, "clone_from", clone_from)
     monkeypatch.setattr(clone, "last_clone", lambda _: "")
     monkeypatch.setattr(clone, "was_refused", lambda _: refused)
@@ -99,12 +99,12 @@ def test_a_refused_clone_leaves_the_mark_in_a_mysql_group(tmp_path: Path, monkey
     monkeypatch.setattr(clone, "clone_from", refuse)
     monkeypatch.setattr(clone, "last_clone", lambda _: "")
     _rebuild(tmp_path, a_state(engine=Engine.GROUP), monkeypatch)
-    assert (tmp_path / rebuild_mark.FILE).exists()
+    assert (tmp_path / clone_mark.FILE).exists()
 
 
 def _rebuild(directory: Path, state: ClusterState, monkeypatch: pytest.MonkeyPatch) -> None:
     """Try to replace db1's data."""
-    executor = a_new_controller(directory, state, cloning=Rebuilding(directory).sending)
+    executor = a_new_controller(directory, state, cloning=CloneWatch(directory).sending)
     monkeypatch.setattr(executor, "_open", lambda: None)
     monkeypatch.setattr(executor, "_source", lambda _: None)
     with pytest.raises(MySQLError):

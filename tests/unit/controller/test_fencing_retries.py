@@ -16,10 +16,10 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
+from raftctl.controller.fencing import belongs_in_history
 from raftctl.controller.mysqld import reconciler as reconciler_module
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
-from raftctl.controller.shared.fencing import belongs_in_history
 from raftctl.errors import HostError
 from raftctl.hosts.services import Unit
 from raftctl.hosts.supervised import SupervisorServices

@@ -16,10 +16,10 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.consensus.membership import Membership
 from raftctl.consensus.types import Entry, EntryKind, HardState
-from raftctl.controller.shared import config as c
-from raftctl.controller.shared import incarnation
-from raftctl.controller.shared.forced_log import LogEnd, become_sole_voter, join_with_empty_log, log_end, logged_state
 from raftctl.errors import CorruptLogError, HostError
+from raftctl.member_files import config as c
+from raftctl.member_files import incarnation
+from raftctl.member_files.forced_log import LogEnd, become_sole_voter, join_with_empty_log, log_end, logged_state
 from raftctl.raftnode.wal import LogInUseError, Wal
 from tests.support.planner_builders import an_init
 

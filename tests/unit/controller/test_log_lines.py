@@ -6,12 +6,12 @@ import os
 import subprocess
 import sys
 
-from raftctl.controller.shared.log_lines import LINES_MAX, STRANGERS_LINES_MAX
+from raftctl.controller.process.log_lines import LINES_MAX, STRANGERS_LINES_MAX
 
 PROGRAM = """
 import logging
 import os
-from raftctl.controller.shared.log_lines import log_to_stderr
+from raftctl.controller.process.log_lines import log_to_stderr
 
 log_to_stderr("db1")
 logging.info("begin")
@@ -63,7 +63,7 @@ NOBODY_AND_SOMEBODY = """
 import logging
 import os
 import time
-from raftctl.controller.shared.log_lines import log_to_stderr
+from raftctl.controller.process.log_lines import log_to_stderr
 
 log_to_stderr("db1")
 somebody = os.dup(2)
@@ -90,7 +90,7 @@ FORGED = "/\n2026-01-01 00:00:00,000 db1 stopping\r\x1b[2J\x1b]0;x\x07\u202e\x85
 QUOTING = """
 import logging
 import sys
-from raftctl.controller.shared import log_lines
+from raftctl.controller.process import log_lines
 
 log_lines.log_to_stderr("db1")
 said = sys.argv[1]
@@ -117,7 +117,7 @@ STRANGERS_COME = """
 import logging
 import os
 import time
-from raftctl.controller.shared import log_lines
+from raftctl.controller.process import log_lines
 
 log_lines.STRANGERS_SECONDS = 3.0
 log_lines.log_to_stderr("db1")

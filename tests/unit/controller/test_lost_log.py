@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.shared.incarnation import OWNER_FILE, LogOwner, log_directory, remember_log, require_log
 from raftctl.errors import CorruptLogError
+from raftctl.member_files.incarnation import OWNER_FILE, LogOwner, log_directory, remember_log, require_log
 from raftctl.raftnode.wal import FILE_NAME, Wal
 
 MINE = LogOwner(incarnation=1, uid="a1")

@@ -18,8 +18,8 @@ from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller.coordination import known_members
 from raftctl.controller.coordination.known_members import FILE, MemberList, MembersFile
 from raftctl.controller.node import Node
-from raftctl.controller.shared import incarnation
-from raftctl.controller.shared.config import Secrets
+from raftctl.member_files import incarnation
+from raftctl.member_files.config import Secrets
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import configuration

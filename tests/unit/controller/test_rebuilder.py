@@ -16,8 +16,8 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.messages import AskMember, decode
+from raftctl.controller.mysqld.clone_watch import CloneWatch
 from raftctl.controller.mysqld.rebuilder import Rebuilder
-from raftctl.controller.mysqld.rebuilding import Rebuilding
 from raftctl.mysql.binlog import BinlogError, Unreadable
 from raftctl.mysql.saved import Saved
 from raftctl.planner import actions as do
@@ -86,7 +86,7 @@ async def test_a_primary_that_has_lost_data_is_not_copied(tmp_path: Path) -> Non
     state = a_state(required_gtids=gtids("A:1-201"), rebuilds={"db2": "uuid"})
     assert "db1 lacks 1 transactions that the cluster must keep" in await rebuild(state, executor, tmp_path)
     assert not executor.cloned
-    assert not Rebuilding(tmp_path).is_marked, "the data are intact"
+    assert not CloneWatch(tmp_path).is_marked, "the data are intact"
 
 
 @pytest.mark.parametrize(("executed", "cloned"), [("A:1-199", False), ("A:1-200", True)])
@@ -139,12 +139,12 @@ async def test_a_lost_mysql_group_does_not_wait_for_the_end_of_a_clone(
     services = SimpleNamespace(kill=lambda unit, *, timeout: killed.append(unit))
     context: Any = SimpleNamespace(me="db2", clock=lambda: 0.0, services=services)
     executor: Any = None
-    rebuilding = Rebuilding(tmp_path)
-    rebuilding.begin(donor="db1", why="test", now=0.0)
+    clone_watch = CloneWatch(tmp_path)
+    clone_watch.begin(donor="db1", why="test", now=0.0)
     with ThreadPoolExecutor(1) as thread:
         rebuilder = Rebuilder(
             context=context,
-            rebuilding=rebuilding,
+            clone_watch=clone_watch,
             executor=executor,
             acting=thread,
             killing=thread,
@@ -172,7 +172,7 @@ async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: 
     with ThreadPoolExecutor(1) as thread:
         rebuilder = Rebuilder(
             context=context,
-            rebuilding=Rebuilding(directory),
+            clone_watch=CloneWatch(directory),
             executor=executor,
             acting=thread,
             killing=thread,

@@ -9,8 +9,8 @@ import os
 
 import pytest
 
-from raftctl.controller.shared import tasks
-from raftctl.controller.shared.tasks import ROUND_SECONDS, retried, together, wait_for
+from raftctl.controller.process import tasks
+from raftctl.controller.process.tasks import ROUND_SECONDS, retried, together, wait_for
 
 
 class Task:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.shared.fencing import Fenced, FencingStep
+from raftctl.controller.fencing import Fenced, FencingStep
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles, decode, encode, note_fencing, take_fencings
 from raftctl.controller.watchdog.watchdog import (
     OWN_ESCALATION_SECONDS,

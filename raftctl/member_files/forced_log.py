@@ -16,9 +16,9 @@ from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.commands import AnyCommand, ForceMembers
 from raftctl.cluster.state import ClusterState
 from raftctl.consensus.types import EntryKind
-from raftctl.controller.shared import config, incarnation
 from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError
+from raftctl.member_files import config, incarnation
 from raftctl.raftnode import forced_membership
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import Recovered

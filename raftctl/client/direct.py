@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from raftctl.api_client import split_address
-from raftctl.bootstrap.mysql_login import own_endpoint
+from raftctl.client.api import split_address
+from raftctl.client.mysql_login import own_endpoint
 from raftctl.cluster.facts import MySQLFacts, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import Member, ServerCertificate
-from raftctl.controller.shared.config import Secrets, load_secrets
 from raftctl.errors import HostError, MySQLError, UsageError
 from raftctl.inventory.model import ClusterInventory
+from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.mysql.accounts import READER_USER
 from raftctl.mysql.certificates import expect
 from raftctl.mysql.client import Endpoint, connect

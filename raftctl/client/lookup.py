@@ -7,20 +7,18 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from pathlib import Path
 from typing import Final
 
-from raftctl.api_client import split_address
-from raftctl.bootstrap.install.units import UNIT_DIRECTORY
-from raftctl.cli.options import Options
+from raftctl.client.api import split_address
+from raftctl.client.selection import Selection
 from raftctl.cluster.state import Engine, Member, Settings
-from raftctl.controller.shared import config as controller
 from raftctl.errors import UsageError
-from raftctl.hosts.systemd import CONTROLLER_UNIT
+from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY
 from raftctl.inventory import model
 from raftctl.inventory.load import find_inventory, load_inventory
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, SSHAccess
+from raftctl.member_files import config as controller
 
 UNIT: Final = Path(UNIT_DIRECTORY, CONTROLLER_UNIT)
 _NEEDS_OPERATOR: Final = "this needs the inventory and the operator's certificate, and there are none on this host"
@@ -39,7 +37,7 @@ class OwnCluster(ClusterInventory, frozen=True, kw_only=True):
         return self.path.parent
 
 
-def known_clusters(options: Options) -> list[ClusterInventory]:
+def known_clusters(options: Selection) -> list[ClusterInventory]:
     """Return the cluster that the options name, or all if they name none. Raises UsageError."""
     path = inventory_file(options)
     if path.name == "controller.yaml":
@@ -51,13 +49,13 @@ def known_clusters(options: Options) -> list[ClusterInventory]:
     return [inventory.cluster(options.cluster)] if options.cluster else list(inventory.clusters.values())
 
 
-def known_cluster(options: Options) -> ClusterInventory:
+def known_cluster(options: Selection) -> ClusterInventory:
     """Return the cluster for a read-only command. Raises UsageError if several match."""
     found = known_clusters(options)
     return found[0] if len(found) == 1 else load_inventory(found[0].path).cluster()
 
 
-def managed_cluster(options: Options) -> ClusterInventory:
+def managed_cluster(options: Selection) -> ClusterInventory:
     """Return the cluster to be changed. Raises UsageError if there is no inventory."""
     found = known_cluster(options)
     require_operator(found)
@@ -70,22 +68,15 @@ def require_operator(cluster: ClusterInventory) -> None:
         raise UsageError(_NEEDS_OPERATOR, hint=_WHERE)
 
 
-def inventory_file(options: Options) -> Path:
+def inventory_file(options: Selection) -> Path:
     """Return the inventory's path. If there is none, return the controller's config path."""
     try:
-        return find_inventory(options.inventory, ignored=_say_ignored)
+        return find_inventory(options.inventory, ignored=options.say_ignored)
     except UsageError:
         if options.inventory or os.environ.get("RAFTCTL_INVENTORY") or not UNIT.exists():
             raise
     found = re.search(r"--config (\S+)", UNIT.read_text())
     return Path(found[1] if found else f"{model.DIRECTORY}/controller.yaml")
-
-
-def _say_ignored(path: Path) -> None:
-    from raftctl.cli import render
-
-    text = f"ignored ./{path}, because another user can change it or its directory. To use it: -i {path}"
-    render.line(text, "cyan", label="note: ", file=sys.stderr)
 
 
 def _own_cluster(path: Path) -> OwnCluster:

@@ -15,8 +15,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.controller.shared import rebuild_mark
-from raftctl.controller.shared.rebuild_mark import Mark
+from raftctl.member_files import clone_mark
+from raftctl.member_files.clone_mark import Mark
 from raftctl.mysql.clone import CloneProgress
 
 STALL_SECONDS: Final = 60.0  # limit for no progress in a copying stage: the donor's host may be down
@@ -35,7 +35,7 @@ class Copy(enum.Enum):
     COMPLETE = "complete"
 
 
-class Rebuilding:
+class CloneWatch:
     """The state of a CLONE into this mysqld. `running`: MySQL is copying, or is about to.
 
     `donor` and `why` describe the last CLONE since the controller started. `not_before` is the earliest time for
@@ -52,7 +52,7 @@ class Rebuilding:
         self._adopted = False  # an earlier process of the controller began the running CLONE
         self._progress: CloneProgress | None = None
         self._progress_at = 0.0
-        self._mark = rebuild_mark.load(directory)
+        self._mark = clone_mark.load(directory)
 
     @property
     def is_marked(self) -> bool:
@@ -62,11 +62,11 @@ class Rebuilding:
     def _load(self) -> Mark | None:
         """Read the marker file of an incomplete CLONE. On error, return the previous result."""
         with contextlib.suppress(OSError):
-            self._mark = rebuild_mark.load(self._directory)
+            self._mark = clone_mark.load(self._directory)
         return self._mark
 
     def _save(self, mark: Mark) -> None:
-        rebuild_mark.save(self._directory, mark)
+        clone_mark.save(self._directory, mark)
         self._mark = mark
 
     def begin(self, *, donor: str, why: str, now: float) -> None:
@@ -119,7 +119,7 @@ class Rebuilding:
 
     def completed(self) -> None:
         """Delete the file that marks the CLONE as incomplete. Raises OSError."""
-        rebuild_mark.remove(self._directory)
+        clone_mark.remove(self._directory)
         self._attempts, self.not_before = 0, 0.0
 
     def is_futile(self, primary: str, progress: CloneProgress | None, now: float) -> str:

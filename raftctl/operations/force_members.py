@@ -17,25 +17,25 @@ from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 
-from raftctl.api_client import ApiClient, CallError, split_address
 from raftctl.bootstrap.credentials import files as own_files
-from raftctl.bootstrap.install.layout import HostLayout
-from raftctl.bootstrap.mysql_login import log_in, own_endpoint
+from raftctl.bootstrap.existing_cluster import check_passwords_in_use
 from raftctl.bootstrap.on_host import run_on_host
-from raftctl.bootstrap.running import check_passwords_in_use
-from raftctl.bootstrap.waiting import POLL_SECONDS, on_all, wait_for_member
+from raftctl.client.api import ApiClient, CallError, split_address
+from raftctl.client.dial import api_of
+from raftctl.client.mysql_login import log_in, own_endpoint
+from raftctl.client.waiting import POLL_SECONDS, on_all, wait_for_member
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member
-from raftctl.controller.shared.config import Secrets, load_secrets
-from raftctl.controller.shared.forced_log import LogEnd
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RefusedError
-from raftctl.hosts.api_dial import api_of
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files.config import Secrets, load_secrets
+from raftctl.member_files.forced_log import LogEnd
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.client import connect
 from raftctl.mysql.group import read_view
 from raftctl.mysql.observe import observe

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Collection
 
-from raftctl.api_client import ApiClient, Dial, dial_directly, split_address
+from raftctl.client.api import ApiClient, Dial, dial_directly, split_address
 from raftctl.cluster.state import Member
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.reach import reach

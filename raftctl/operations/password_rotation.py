@@ -22,18 +22,18 @@ import msgspec
 
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials import files as own_files
-from raftctl.bootstrap.install.layout import HostLayout
-from raftctl.bootstrap.mysql_login import CALL_SECONDS, log_in, own_endpoint
-from raftctl.bootstrap.running import current_state
-from raftctl.bootstrap.waiting import poll, wait_until_used
+from raftctl.bootstrap.existing_cluster import current_state
+from raftctl.client.dial import api_of
+from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
+from raftctl.client.waiting import poll, wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.controller.shared.config import Secrets, dump_secrets, load_secrets
 from raftctl.errors import RefusedError
-from raftctl.hosts.api_dial import api_of
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import ADMIN_USER, add_passwords, drop_earlier_passwords, remote_users
 from raftctl.mysql.errors import AccessDenied
 from raftctl.secret import fingerprint

@@ -6,8 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.mysqld.rebuilding import RETRY_SECONDS_MAX, STALL_SECONDS, STALL_SECONDS_LOCAL, Copy, Rebuilding
-from raftctl.controller.shared import rebuild_mark
+from raftctl.controller.mysqld.clone_watch import (
+    RETRY_SECONDS_MAX,
+    STALL_SECONDS,
+    STALL_SECONDS_LOCAL,
+    CloneWatch,
+    Copy,
+)
+from raftctl.member_files import clone_mark
 from raftctl.mysql.clone import CloneProgress
 
 EARLIER, THIS = "2026-01-01 00:00:00.000", "2026-01-02 00:00:00.000"
@@ -22,8 +28,8 @@ def progress(
 COMPLETED = progress(state="Completed")
 
 
-def begun(directory: Path) -> Rebuilding:
-    rebuilding = Rebuilding(directory)
+def begun(directory: Path) -> CloneWatch:
+    rebuilding = CloneWatch(directory)
     rebuilding.begin(donor="db1", why="test", now=0.0)
     rebuilding.sending(EARLIER)
     return rebuilding
@@ -31,8 +37,8 @@ def begun(directory: Path) -> Rebuilding:
 
 def test_the_mark_stays_until_mysqld_has_started_with_sound_data(tmp_path: Path) -> None:
     begun(tmp_path)
-    rebuild_mark.count_start(tmp_path)
-    after_restart = Rebuilding(tmp_path)
+    clone_mark.count_start(tmp_path)
+    after_restart = CloneWatch(tmp_path)
     assert after_restart.is_marked
     for seen in (None, progress(), progress(state="Failed")):
         assert after_restart.state(seen, sound=True) is Copy.INCOMPLETE
@@ -44,7 +50,7 @@ def test_the_mark_stays_until_mysqld_has_started_with_sound_data(tmp_path: Path)
 
 def test_a_clone_goes_on_when_the_controller_restarts(tmp_path: Path) -> None:
     begun(tmp_path)
-    after_restart = Rebuilding(tmp_path)
+    after_restart = CloneWatch(tmp_path)
     for seen, running in ((progress(), True), (progress(done=50), True), (progress(state="Failed"), False)):
         after_restart.adopt(seen, 10.0)
         assert after_restart.running == running
@@ -60,41 +66,41 @@ def test_nothing_is_complete_while_the_statement_runs(tmp_path: Path) -> None:
 
 def test_the_result_of_an_earlier_clone_does_not_count(tmp_path: Path) -> None:
     begun(tmp_path)
-    after_restart = Rebuilding(tmp_path)
+    after_restart = CloneWatch(tmp_path)
     assert after_restart.state(progress(state="Completed", began=EARLIER), sound=True) is Copy.INCOMPLETE
 
 
 def test_a_clone_that_was_not_sent_is_repeated(tmp_path: Path) -> None:
     """Unless the data are intact, because no earlier one is incomplete."""
     earlier = progress(state="Completed", began=EARLIER)
-    for before, copy in ((None, Copy.NONE), (rebuild_mark.Mark("db1", before="", starts=1), Copy.INCOMPLETE)):
+    for before, copy in ((None, Copy.NONE), (clone_mark.Mark("db1", before="", starts=1), Copy.INCOMPLETE)):
         if before:
-            rebuild_mark.save(tmp_path, before)
-        Rebuilding(tmp_path).begin(donor="db1", why="test", now=0.0)
-        assert Rebuilding(tmp_path).state(earlier, sound=True) is copy
+            clone_mark.save(tmp_path, before)
+        CloneWatch(tmp_path).begin(donor="db1", why="test", now=0.0)
+        assert CloneWatch(tmp_path).state(earlier, sound=True) is copy
 
 
 def test_a_clone_is_repeated_if_the_first_start_fails(tmp_path: Path) -> None:
     begun(tmp_path)
-    after_restart = Rebuilding(tmp_path)
-    rebuild_mark.count_start(tmp_path)
-    rebuild_mark.count_start(tmp_path)
+    after_restart = CloneWatch(tmp_path)
+    clone_mark.count_start(tmp_path)
+    clone_mark.count_start(tmp_path)
     assert after_restart.state(COMPLETED, sound=True) is Copy.INCOMPLETE
     after_restart.begin(donor="db1", why="again", now=10.0)
     after_restart.sending(THIS)
     after_restart.running = False
-    rebuild_mark.count_start(tmp_path)
+    clone_mark.count_start(tmp_path)
     assert after_restart.state(progress(state="Completed", began="later"), sound=True) is Copy.COMPLETE
 
 
 def test_only_starts_after_the_clone_count(tmp_path: Path) -> None:
     """mysqld may restart while transactions are being saved before the CLONE."""
-    rebuilding = Rebuilding(tmp_path)
+    rebuilding = CloneWatch(tmp_path)
     rebuilding.begin(donor="db1", why="test", now=0.0)
-    rebuild_mark.count_start(tmp_path)
+    clone_mark.count_start(tmp_path)
     rebuilding.sending(EARLIER)
-    rebuild_mark.count_start(tmp_path)
-    assert Rebuilding(tmp_path).state(COMPLETED, sound=True) is Copy.COMPLETE
+    clone_mark.count_start(tmp_path)
+    assert CloneWatch(tmp_path).state(COMPLETED, sound=True) is Copy.COMPLETE
 
 
 def test_damaged_data_are_copied_again_with_growing_delays(tmp_path: Path) -> None:
@@ -107,20 +113,20 @@ def test_damaged_data_are_copied_again_with_growing_delays(tmp_path: Path) -> No
 
 
 def test_a_clone_is_still_repeated_after_days_of_failures(tmp_path: Path) -> None:
-    rebuilding = Rebuilding(tmp_path)
+    rebuilding = CloneWatch(tmp_path)
     for _ in range(2000):
         rebuilding.begin(donor="db1", why="again", now=0.0)
     assert rebuilding.not_before == RETRY_SECONDS_MAX
 
 
 def test_a_damaged_mark_means_an_incomplete_copy(tmp_path: Path) -> None:
-    (tmp_path / rebuild_mark.FILE).write_text("db1")
-    assert Rebuilding(tmp_path).state(COMPLETED, sound=True) is Copy.INCOMPLETE
+    (tmp_path / clone_mark.FILE).write_text("db1")
+    assert CloneWatch(tmp_path).state(COMPLETED, sound=True) is Copy.INCOMPLETE
 
 
 def test_starts_are_counted_only_with_a_mark(tmp_path: Path) -> None:
-    assert not rebuild_mark.count_start(tmp_path)
-    assert rebuild_mark.load(tmp_path) is None
+    assert not clone_mark.count_start(tmp_path)
+    assert clone_mark.load(tmp_path) is None
 
 
 def test_a_clone_from_a_former_primary_is_futile(tmp_path: Path) -> None:
@@ -155,9 +161,9 @@ def test_saving_transactions_before_the_clone_has_no_limit(tmp_path: Path) -> No
 
 def test_an_unreadable_mark_keeps_its_last_state(tmp_path: Path) -> None:
     """There may be no free file descriptor for a moment."""
-    unmarked, marked = Rebuilding(tmp_path), begun(tmp_path)
-    (tmp_path / rebuild_mark.FILE).unlink()
-    (tmp_path / rebuild_mark.FILE).mkdir()
+    unmarked, marked = CloneWatch(tmp_path), begun(tmp_path)
+    (tmp_path / clone_mark.FILE).unlink()
+    (tmp_path / clone_mark.FILE).mkdir()
     assert marked.is_marked
     assert marked.state(COMPLETED, sound=None) is Copy.INCOMPLETE
     assert unmarked.state(COMPLETED, sound=None) is Copy.NONE

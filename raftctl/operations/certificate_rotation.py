@@ -19,19 +19,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from raftctl.api_client import ApiClient
 from raftctl.bootstrap.credentials import cluster_ca
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair
-from raftctl.bootstrap.install.layout import HostLayout
+from raftctl.bootstrap.existing_cluster import current_state
 from raftctl.bootstrap.renewal import write_pair
-from raftctl.bootstrap.running import current_state
-from raftctl.bootstrap.waiting import wait_until_used
+from raftctl.client.api import ApiClient
+from raftctl.client.dial import dial_either_way
+from raftctl.client.waiting import wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.errors import RaftctlError
-from raftctl.hosts.api_dial import dial_either_way
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files.layout import HostLayout
 
 Progress = Callable[[str], None]
 

@@ -15,26 +15,22 @@ from raftctl.bootstrap.checks.host_facts import HostFacts, ServerFacts, gather_f
 from raftctl.bootstrap.checks.preflight import check_cluster, check_tables
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
-from raftctl.bootstrap.install.layout import HostLayout
-from raftctl.bootstrap.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
-from raftctl.bootstrap.set_up import PreflightError, set_up, stop_units, units_of
-from raftctl.bootstrap.waiting import poll
+from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, remove_old_controller, set_up, stop_units
+from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
+from raftctl.client.waiting import poll
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
-from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.shared import rebuild_mark
-from raftctl.controller.shared.config import Secrets
 from raftctl.errors import RaftctlError, RefusedError
-from raftctl.hosts.reach import reach, services_of
-from raftctl.hosts.services import Unit
+from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files.config import Secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.replication import stop_replica
 from raftctl.planner.engines import rules_for
 
-_FILES_SECONDS: Final = 30.0
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
 
 
@@ -137,29 +133,6 @@ def foreign_data(mysql: ServerFacts, ours: GTIDSet) -> str:
     return ""
 
 
-def remove_old_controller(host: InventoryHost, *, runs: bool) -> None:
-    """Stop the controller of an earlier member on this host and delete its state.
-
-    Otherwise the new member could vote with the old member's Raft log, or bring back the old cluster."""
-    layout = HostLayout(host.directory)
-    machine = reach(host)
-    machine.run(["rm", "-f", layout.config, layout.certificate], timeout=_FILES_SECONDS)
-    services = services_of(host)
-    # an interrupted removal can leave units running without a configuration
-    if runs or any(services.is_active(unit, timeout=CALL_SECONDS) for unit in units_of(host)):
-        stop_units(host)
-    for directory in (layout.directory, layout.state):
-        machine.make_dir(directory, mode=0o700)
-    # Keep the saved transactions, because somebody may still need them. Also keep the mark of an incomplete CLONE.
-    kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", rebuild_mark.FILE]
-    everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
-    machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=_FILES_SECONDS)
-    # No controller saw whether that CLONE succeeded. An empty mark makes the new controller repeat the CLONE.
-    the_mark = ["-maxdepth", "1", "-name", rebuild_mark.FILE]
-    machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=_FILES_SECONDS)
-    services.unmask(Unit.CONTROLLER, timeout=CALL_SECONDS)  # `force-members` may have left the unit masked
-
-
 def retire(cluster: ClusterInventory, name: str) -> None:
     """Permanently stop raftctl on the host of a removed member.
 
@@ -168,7 +141,7 @@ def retire(cluster: ClusterInventory, name: str) -> None:
     host = cluster.host(name)
     layout = HostLayout(host.directory)
     files = [layout.config, layout.secrets, layout.key, layout.certificate]
-    reach(host).run(["rm", "-f", *files], timeout=_FILES_SECONDS)
+    reach(host).run(["rm", "-f", *files], timeout=FILES_SECONDS)
     try:
         if host.has_mysql:
             secrets = own_files.prepare(cluster.credentials, cluster.name, now=dt.datetime.now(dt.UTC))[0].secrets

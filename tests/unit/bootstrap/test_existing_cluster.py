@@ -7,15 +7,16 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftctl.bootstrap import force, running
+from raftctl.bootstrap import existing_cluster
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.running import check_passwords, check_passwords_in_use
+from raftctl.bootstrap.existing_cluster import check_passwords, check_passwords_in_use
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.controller.shared.config import Secrets, dump_secrets
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import load_inventory, parse_inventory
 from raftctl.inventory.model import ClusterInventory
+from raftctl.member_files.config import Secrets, dump_secrets
+from raftctl.operations import force_members
 from raftctl.planner.forced import SurvivorProbe
 from raftctl.secret import Secret, fingerprint
 from tests.support.bootstrap_builders import configuration
@@ -46,15 +47,15 @@ REFUSED: dict[str, tuple[dict[str, HostFacts], ClusterState | None, str]] = {
 def test_it_is_refused(
     monkeypatch: pytest.MonkeyPatch, found: dict[str, HostFacts], state: ClusterState | None, hint: str
 ) -> None:
-    monkeypatch.setattr(running, "run_on_host", lambda *_: to_json(STATE))
+    monkeypatch.setattr(existing_cluster, "run_on_host", lambda *_: to_json(STATE))
     with pytest.raises(RefusedError) as caught:
-        running.check_configured(CLUSTER, found, state)
+        existing_cluster.check_configured(CLUSTER, found, state)
     assert (caught.value.reason, hint in caught.value.hint) == ("not-set-up", True)
 
 
 def test_an_interrupted_first_bootstrap_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(running, "run_on_host", lambda *_: to_json(ClusterState()))
-    running.check_configured(CLUSTER, facts("db1"), None)
+    monkeypatch.setattr(existing_cluster, "run_on_host", lambda *_: to_json(ClusterState()))
+    existing_cluster.check_configured(CLUSTER, facts("db1"), None)
 
 
 def with_secrets(directory: Path, ours: Secrets) -> ClusterInventory:
@@ -112,9 +113,11 @@ def test_only_the_survivors_passwords_count_for_a_forced_membership(
     in_use = {"db1": fingerprint(dump_secrets(NEW)), "db2": fingerprint(dump_secrets(OLD))}
     facts = {name: msgspec.structs.replace(healthy()[name], secrets=secrets) for name, secrets in in_use.items()}
     monkeypatch.setattr(
-        force, "_ask", lambda _, host, __: SurvivorProbe(facts=facts[host.name], host_error="SSH does not answer")
+        force_members,
+        "_ask",
+        lambda _, host, __: SurvivorProbe(facts=facts[host.name], host_error="SSH does not answer"),
     )
     cluster = with_secrets(tmp_path, NEW)
-    assert force.probe_survivors(cluster, ["db1"]).keys() == facts.keys()
+    assert force_members.probe_survivors(cluster, ["db1"]).keys() == facts.keys()
     with pytest.raises(RefusedError, match="MySQL passwords on db2 differ"):
-        force.probe_survivors(cluster, ["db2"])
+        force_members.probe_survivors(cluster, ["db2"])

@@ -14,17 +14,17 @@ from typing import Any, TypeVar
 import msgspec
 
 from raftctl import tls
-from raftctl.api_client import ApiClient, NoCertificatesError, in_parallel
-from raftctl.cli.clusters import OwnCluster, known_cluster, known_clusters, require_operator
-from raftctl.cli.known_servers import known_servers
-from raftctl.cli.options import Options, Via
+from raftctl.client.api import ApiClient, NoCertificatesError, in_parallel
+from raftctl.client.dial import dial_from_host
+from raftctl.client.known_servers import known_servers
+from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters, require_operator
+from raftctl.client.selection import Selection, Via
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.issues import NOT_ASKED
 from raftctl.cluster.state import Member, MemberRole, ServerCertificate
 from raftctl.cluster.status import Answer, DirectAnswer, build_status
 from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode, MemberRow
 from raftctl.errors import NoQuorumError, UsageError
-from raftctl.hosts.api_dial import dial_from_host
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 
 _ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, members only in the Raft log, mysqlds
@@ -197,7 +197,7 @@ class Cluster:
         }
         if not silent:
             return {}
-        from raftctl.cli.direct import ask_mysql
+        from raftctl.client.direct import ask_mysql
 
         ask = ask_mysql(self.inventory, timeout, known=known)
         found: dict[str, Answer] = {}
@@ -212,7 +212,7 @@ class Cluster:
         return found
 
 
-def open_cluster(options: Options) -> Cluster:
+def open_cluster(options: Selection) -> Cluster:
     """Open the cluster that the options name. Raises UsageError."""
     return _open(known_cluster(options), options.via)
 
@@ -232,7 +232,7 @@ def _open(inventory: ClusterInventory, via: Via) -> Cluster:
     )
 
 
-def status_of_all(options: Options) -> Callable[[], list[ClusterStatus]]:
+def status_of_all(options: Selection) -> Callable[[], list[ClusterStatus]]:
     """Return a function that fetches the status of the selected clusters, worst first.
 
     A cluster gets the status "quorum unknown" if it was never bootstrapped or its local files are invalid.
@@ -254,7 +254,7 @@ def status_of_all(options: Options) -> Callable[[], list[ClusterStatus]]:
 
 
 def _open_if_possible(
-    inventory: ClusterInventory, options: Options, tolerated: type[UsageError]
+    inventory: ClusterInventory, options: Selection, tolerated: type[UsageError]
 ) -> Cluster | ClusterStatus:
     """Open the cluster. On a `tolerated` error, return a status that shows the error."""
     try:

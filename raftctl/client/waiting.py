@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
-from raftctl.api_client import ApiClient
+from raftctl.client.api import ApiClient
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
 from raftctl.errors import RaftctlError

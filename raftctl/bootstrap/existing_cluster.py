@@ -9,18 +9,18 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from raftctl.api_client import ApiClient
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import is_replacing_passwords
 from raftctl.bootstrap.on_host import run_on_host
-from raftctl.bootstrap.waiting import FIRST_CALL_SECONDS
+from raftctl.client.api import ApiClient
+from raftctl.client.waiting import FIRST_CALL_SECONDS
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member, Phase
-from raftctl.controller.shared.config import Secrets, dump_secrets
 from raftctl.errors import NoQuorumError, RefusedError
 from raftctl.inventory.group_settings import with_kept
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files.config import Secrets, dump_secrets
 from raftctl.secret import fingerprint
 
 

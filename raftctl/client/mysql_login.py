@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from raftctl.controller.shared.config import Secrets
 from raftctl.errors import UsageError
 from raftctl.hosts.reach import mysql_dialer
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, InventoryHost
+from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Connection, Endpoint, connect
 from raftctl.secret import Secret

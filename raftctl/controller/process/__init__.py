@@ -1,0 +1,1 @@
+"""What a daemon needs: clock, tasks, log lines, systemd's notifications."""

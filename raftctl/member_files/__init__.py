@@ -1,0 +1,1 @@
+"""The files below a member's `raftctl_dir`."""
