@@ -54,6 +54,7 @@ MAY_IMPORT = {
         "member_files",
     },
     "operations": {"bootstrap", "planner", "cluster", "mysql", "hosts", "inventory", "tls", "client", "member_files"},
+    "migrations": {"cluster"},
     "sandbox": {"sandbox", "bootstrap", "planner", "cluster", "mysql", "hosts", "inventory", "client", "member_files"},
 }
 EVERYBODY = {"errors", "secret"}

@@ -1,0 +1,41 @@
+"""Earlier releases of raftctl, as programs that tests can run.
+
+Their source is stored beside the tests, so these work without git history. They use the libraries of this Python."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+RELEASES = Path(__file__).resolve().parents[1] / "compatibility" / "releases"
+
+
+class Release:
+    """The release `version`, unpacked below `directory`."""
+
+    def __init__(self, version: str, directory: Path) -> None:
+        self.version = version
+        self.tree = directory / f"raftctl-{version}"
+        if not self.tree.exists():
+            with tarfile.open(RELEASES / version / "source.tar.xz") as archive:
+                archive.extractall(self.tree, filter="data")
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """In it, `python -m raftctl` is this release."""
+        return os.environ | {"PYTHONPATH": str(self.tree), "PYTHONSAFEPATH": "1", "COLUMNS": "200"}
+
+    def attempt(self, *arguments: str, timeout: float = 300) -> subprocess.CompletedProcess[str]:
+        """Run this release's command line. It may fail."""
+        command = [sys.executable, "-m", "raftctl", *arguments]
+        return subprocess.run(
+            command, env=self.environment, cwd=self.tree, capture_output=True, text=True, timeout=timeout, check=False
+        )
+
+    def run(self, *arguments: str, timeout: float = 300) -> str:
+        done = self.attempt(*arguments, timeout=timeout)
+        assert done.returncode == 0, f"raftctl {self.version} {' '.join(arguments)}: {done.stdout}{done.stderr}"
+        return done.stdout
