@@ -16,7 +16,7 @@ from tests.support import disk
 MINUTES = 2.0
 SEED = int(os.environ.get("RAFTCTL_CHAOS_SEED", "1"))
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(1200)]
 
 
 def test_nothing_acknowledged_is_lost_whatever_happens(distribution: MySQLDistribution) -> None:

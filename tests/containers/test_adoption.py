@@ -7,7 +7,7 @@ import pytest
 from tests.support.adoption import DEFAULTS_WITH_GTIDS, Adoption, adopt
 from tests.support.container_hosts import container_hosts
 
-pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(3600)]
 
 GIGABYTE = 1 << 30
 

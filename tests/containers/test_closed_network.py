@@ -16,7 +16,7 @@ from tests.support.container_hosts import ContainerHosts, container_hosts
 from tests.support.container_image import BARE_IMAGE
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
 NAMES = ("db1", "db2", "db3")
 CLOSED = "10.213.82"

@@ -11,7 +11,7 @@ from tests.support.container_hosts import require_engine, require_images
 from tests.support.container_image import BASE, docker
 from tests.support.stage import Stage, start_stage
 
-pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
 
 def what_is_there(tag: str) -> str:

@@ -10,7 +10,7 @@ from tests.support.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
 
 def primary_of(stage: Stage) -> str:

@@ -7,7 +7,7 @@ import pytest
 from tests.support.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 
-pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
 MEMBERS = ("db1", "db2", "db3")
 

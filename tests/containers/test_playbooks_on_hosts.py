@@ -21,7 +21,7 @@ from tests.support.container_image import BARE_IMAGE
 from tests.support.page_commands import page_commands
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]
 
 PROJECT = Path(__file__).resolve().parents[2]
 PAGE = PROJECT / "docs" / "quick-start-hosts.md"

@@ -130,7 +130,6 @@ def test_replicas_that_find_no_connection(stage: Stage) -> None:
     stage.verify(writer)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_ten_thousand_clients(stage: Stage) -> None:
@@ -202,7 +201,6 @@ def why_it_failed_over(stage: Stage) -> str:
     return [entry.why for entry in stage.history() if entry.kind == "begin-failover"][-1]
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_replica_without_space_is_not_waited_for(stage: Stage) -> None:
     before = stage.wait_healthy()
@@ -221,7 +219,6 @@ def test_a_replica_without_space_is_not_waited_for(stage: Stage) -> None:
     stage.wait_healthy()
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_mysql_group_does_not_elect_a_member_without_space(distribution: MySQLDistribution) -> None:
     """It works on. The full member could not apply what it has received, so nobody could write."""

@@ -302,7 +302,6 @@ def test_a_member_returns_with_new_certificates_and_passwords(stage: Stage) -> N
     stage.verify(writer)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_primary_without_space_is_replaced(stage: Stage) -> None:
     """Its group does not notice that commits wait for space."""

@@ -25,7 +25,7 @@ from tests.support.program import run_program
 from tests.support.sandboxes import mysqld_socket, query
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.slow]
+pytestmark = pytest.mark.mysql
 
 CUTS_MIN = 10
 COPYING = re.compile("copying db2's data to (.*)")

@@ -25,7 +25,7 @@ from tests.support.cut_command import RUN_SECONDS, cut_at_every_step
 from tests.support.program import run_program
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.slow]
+pytestmark = pytest.mark.mysql
 
 HOSTS = ("db1", "db2", "db3")
 

@@ -11,7 +11,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.systemd import run_here
 from tests.support.disk import mounted
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.timeout(60)]
 
 
 def test_a_program_that_hangs_on_its_disk_does_not_block_the_caller(tmp_path: Path) -> None:

@@ -31,7 +31,7 @@ from tests.support.mysql_members import DEADLINE_S, MySQLMember, executed, start
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.slow]
+pytestmark = pytest.mark.mysql
 
 # A transaction of 10 MB, of which each replica receives the first 3 MB.
 INSERT = "INSERT INTO t.big (text) SELECT REPEAT('x', 100000) FROM information_schema.columns LIMIT 100"

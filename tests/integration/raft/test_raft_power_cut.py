@@ -22,7 +22,7 @@ from tests.support.raft_cluster import RaftCluster
 from tests.support.raft_writer import Writer
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(unavailable()), reason=unavailable())]
+pytestmark = [pytest.mark.skipif(bool(unavailable()), reason=unavailable())]
 CUTS = 4
 WRITERS = 4
 MAJORITY = 2  # of three

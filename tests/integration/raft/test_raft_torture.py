@@ -42,7 +42,6 @@ def disturb(cluster: RaftCluster, rng: random.Random) -> None:
             member.signal(signal.SIGCONT)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("compact_after_bytes", [1 << 30, 4000], ids=["whole log", "with compaction"])
 def test_nothing_acknowledged_is_lost(raft_cluster: ClusterFactory, compact_after_bytes: int) -> None:
     seed = random.randrange(1 << 32)

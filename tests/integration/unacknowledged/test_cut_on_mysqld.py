@@ -30,7 +30,7 @@ from tests.support.mysql_members import (
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.slow]
+pytestmark = pytest.mark.mysql
 
 WRITERS = 16
 

@@ -22,7 +22,6 @@ from tests.support.mysqld import MySQLFactory, mysqld_maker
 
 pytestmark = [
     pytest.mark.mysql,
-    pytest.mark.slow,
     pytest.mark.skipif(os.geteuid() != 0, reason="a mysqld of another user needs root"),
 ]
 USER = "nobody"
