@@ -9,6 +9,7 @@ import typer
 
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.output import Output
+from raftctl.cluster.events import Event
 from raftctl.errors import NoQuorumError
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def why_given_up(cluster: Cluster, index: int) -> str:
     """Return why a switchover or a member's removal was cancelled, "" if none was.
 
     Searches only the history after Raft log entry `index`."""
-    given_up = ("abort-switchover", "cancel-removal")
+    given_up = (Event.ABORT_SWITCHOVER, Event.CANCEL_REMOVAL)
     return next((entry.why for entry in newest(cluster) if entry.index > index and entry.kind in given_up), "")
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from raftctl.cli.render import Cell, Column, table
+from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
 
 if TYPE_CHECKING:
@@ -23,19 +24,9 @@ _COLUMNS = (
     Column("BY", rank=2),
     Column("WHY", wraps=True),
 )
-_BEGINS = ("begin-failover", "begin-switchover", "stop-writes")
-_STEPS = ("promote", "opened", "rejoined", "first-write", "complete-promotion")
-_MEANING = {  # text for the WHY column if the entry has no reason of its own
-    "init-cluster": "the cluster begins",
-    "learn-certificate": "its certificate is known",
-    "opened": "accepts writes",
-    "first-write": "has acknowledged its first write",
-    "complete-promotion": "the change is complete",
-    "admit": "may replicate",
-    "grow-sync-set": "acknowledges writes",
-    "resume": "the pause has ended",
-}
-_TOLD_WITH_DETAIL = ("change-settings", "set-member")  # only `detail` says what was changed
+_BEGINS = (Event.BEGIN_FAILOVER, Event.BEGIN_SWITCHOVER, Event.STOP_WRITES)
+_STEPS = (Event.PROMOTE, Event.OPENED, Event.REJOINED, Event.FIRST_WRITE, Event.COMPLETE_PROMOTION)
+_TOLD_WITH_DETAIL = (Event.CHANGE_SETTINGS, Event.SET_MEMBER)  # only `detail` says what was changed
 
 
 class TimedEntry(HistoryEntry, frozen=True):
@@ -85,7 +76,7 @@ def draw(entries: Sequence[TimedEntry], width: int) -> RenderableType:
 
 
 def _cells(entry: TimedEntry) -> list[Cell]:
-    is_change = entry.before != entry.after or entry.kind == "complete-promotion"
+    is_change = entry.before != entry.after or entry.kind == Event.COMPLETE_PROMOTION
     changed = f"{entry.before or '-'} -> {entry.after or '-'}" if entry.before != entry.after else entry.after
     return [
         Cell(entry.kind),
@@ -100,4 +91,4 @@ def _cells(entry: TimedEntry) -> list[Cell]:
 
 def _why(entry: TimedEntry) -> str:
     details = [f"{name}: {value}" for name, value in entry.detail.items()] if entry.kind in _TOLD_WITH_DETAIL else []
-    return " ".join("; ".join(filter(None, [entry.why, *details])).split()) or _MEANING.get(entry.kind, "")
+    return " ".join("; ".join(filter(None, [entry.why, *details])).split()) or Event(entry.kind).meaning

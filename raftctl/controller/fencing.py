@@ -20,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from raftctl.cluster.events import Event
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import HeldProcess
 from raftctl.hosts.services import ServiceManager, Unit
@@ -51,8 +52,8 @@ class Fenced(NamedTuple):
     steps: tuple[FencingStep, ...]
 
     @property
-    def kind(self) -> str:
-        return "fenced" if self.fenced else "fencing-failed"
+    def kind(self) -> Event:
+        return Event.FENCED if self.fenced else Event.FENCING_FAILED
 
     def detail(self, *, by: str) -> dict[str, str | int | float | bool]:
         """Return every step's outcome and duration, for the history. `by`: the program that fenced."""

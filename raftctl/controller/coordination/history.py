@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from raftctl.cluster.commands import Record
+from raftctl.cluster.events import Event
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import MemberRequest, WriteHistory
 from raftctl.controller.coordination.operations import NO_QUORUM, OperationResult
@@ -28,7 +29,7 @@ class History:
 
     def add(
         self,
-        kind: str,
+        kind: Event,
         why: str,
         *,
         epoch: int | None = None,

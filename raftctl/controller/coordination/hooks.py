@@ -15,6 +15,7 @@ import signal
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import History
 from raftctl.controller.process.tasks import in_background
@@ -66,7 +67,7 @@ class Hooks:
                 return
             await asyncio.sleep(_POLL_SECONDS)
         _, outcome = await self.run("after_promote", program, state, {})
-        self.history.add("hook", f"after_promote: {outcome}", epoch=state.epoch)
+        self.history.add(Event.HOOK, f"after_promote: {outcome}", epoch=state.epoch)
 
 
 def _environment(event: str, state: ClusterState) -> dict[str, str]:

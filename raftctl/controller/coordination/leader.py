@@ -11,6 +11,7 @@ import msgspec
 
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import AnyCommand, LearnCertificate, Record
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
 from raftctl.cluster.state import Phase, Settings
@@ -206,7 +207,7 @@ class Leader:
             key = (refusal.reason, state.epoch)
             if refusal.reason in _FOR_HISTORY and state.primary and key not in self._recorded:
                 self._recorded.add(key)
-                record = Record(kind="held-back", member=state.primary, epoch=state.epoch, why=refusal.text)
+                record = Record(kind=Event.HELD_BACK, member=state.primary, epoch=state.epoch, why=refusal.text)
                 await self._log.propose(record)
 
     # --- requests --------------------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from typing import Final
 
 from raftctl.client.api import split_address
 from raftctl.cluster.commands import Cause
+from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
@@ -81,7 +82,7 @@ class OutsideFence:
             fenced, detail["hook"] = status == 0, outcome
         why = f"{'fenced' if fenced else 'not reached'}: {outcome}"
         logger.warning("tried to fence %s from another host; %s", member.name, why)
-        self.history.add("fence-from-outside", why, epoch=state.epoch, member=member.name, detail=detail)
+        self.history.add(Event.FENCE_FROM_OUTSIDE, why, epoch=state.epoch, member=member.name, detail=detail)
 
     async def _through_others(self, state: ClusterState) -> tuple[str, bool]:
         """Ask other members to fence the old primary.

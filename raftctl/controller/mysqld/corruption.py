@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.events import Event
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit.pre_start_protocol import DAMAGE, Damage, known_damage
 from raftctl.errors import MySQLError
@@ -89,5 +90,5 @@ class CorruptionWatch:
             self._file.write_bytes(msgspec.json.encode(found))
         except OSError as error:
             logger.warning("cannot write %s: %s", self._file, error)
-        self._context.history.add("data-damaged", why)
+        self._context.history.add(Event.DATA_DAMAGED, why)
         self._on_change()

@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Phase
@@ -87,7 +88,7 @@ class ErrantWatch:
             logger.warning("cannot write %s: %s", self._file, error)
         if errant:
             why = f"{errant.count()} transactions that {primary} lacks: {errant}. {_FIX}"
-            self.context.history.add("errant-transactions", why)
+            self.context.history.add(Event.ERRANT_TRANSACTIONS, why)
         else:
-            self.context.history.add("errant-transactions-gone", "")
+            self.context.history.add(Event.ERRANT_TRANSACTIONS_GONE, "")
         self.on_change()

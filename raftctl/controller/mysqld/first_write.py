@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from raftctl.cluster.events import Event
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.errors import MySQLError
@@ -29,5 +30,5 @@ async def record_first_write(context: MysqldContext, seen: MySQLObservation, epo
     with contextlib.suppress(MySQLError), await asyncio.to_thread(dial, timeout=_CALL_SECONDS) as conn:
         while context.clock() < until and context.log.state.epoch == epoch:
             if await asyncio.to_thread(wait_applied, conn, first, timeout=_SLICE_SECONDS):
-                context.history.add("first-write", "", epoch=epoch)
+                context.history.add(Event.FIRST_WRITE, "", epoch=epoch)
                 return

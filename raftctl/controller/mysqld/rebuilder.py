@@ -12,6 +12,7 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Final
 
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.state import ClusterState, Phase
@@ -76,7 +77,7 @@ class Rebuilder:
         failure = ""
         try:
             await self._save_lost(action.donor, epoch)
-            self.context.history.add("rebuild-started", action.why, epoch=epoch)
+            self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
             await asyncio.get_running_loop().run_in_executor(self.acting, self.executor.carry_out, action)
         except (MySQLError, HostError, OSError) as error:
             failure = f"CLONE from {action.donor}: {error}"
@@ -114,7 +115,7 @@ class Rebuilder:
                 "gtids": str(saved.gtids),
                 "saved": saved.path,
             }
-            history.add("errant-saved", why, epoch=epoch, detail=detail)
+            history.add(Event.ERRANT_SAVED, why, epoch=epoch, detail=detail)
             if rest := lost - saved.gtids:
                 raise MySQLError(f"the binary logs no longer have {rest}")
         except (MySQLError, OSError, BinlogError) as error:
@@ -123,7 +124,7 @@ class Rebuilder:
             if state.may_lack_writes and me not in (*state.rebuilds, *state.joining):
                 fix = f"To delete these transactions and rebuild anyway, run `raftctl member rebuild {me}`"
                 raise MySQLError(f"{why}. {fix}") from None
-            history.add("errant-not-saved", why, epoch=epoch)
+            history.add(Event.ERRANT_NOT_SAVED, why, epoch=epoch)
 
     async def watch(
         self, probe: ProbeResult, clone: CloneProgress | None, state: ClusterState, *, confirmed: bool
@@ -140,7 +141,7 @@ class Rebuilder:
             clone_watch.completed()
             took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
             why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
-            self.context.history.add("rebuilt", why, epoch=state.epoch)
+            self.context.history.add(Event.REBUILT, why, epoch=state.epoch)
         why = clone_watch.is_futile(state.primary if confirmed else "", clone, now)
         if confirmed and clone_watch.running and self._is_awaited(state):
             why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"

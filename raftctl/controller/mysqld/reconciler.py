@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
@@ -325,7 +326,10 @@ class MysqldReconciler:
         memory.done(action, state.epoch, clock(), answer)
         logger.info("done: %s", action)
         if entry := _history_entry(action, answer):
-            self._context.history.add(*entry, epoch=state.epoch)
+            event, why = entry
+            if event.severity is not Severity.INFO:
+                logger.warning("%s: %s", event, why)
+            self._context.history.add(event, why, epoch=state.epoch)
         takes_over = isinstance(action, do.EnableWrites) and state.phase is Phase.PROMOTING and state.previous_primary
         if takes_over and self._last.observation:
             in_background(record_first_write(self._context, self._last.observation, state.epoch))
@@ -394,23 +398,20 @@ class MysqldReconciler:
             self._fencer.fence(f"epoch {after.epoch} begins")
 
 
-def _history_entry(action: do.Action, answer: Answer) -> tuple[str, str] | None:
+def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | None:
     """Return the kind and text of an action's history entry. None if it needs none."""
     names = ", ".join(answer) if isinstance(answer, tuple) else ""
     match action:
         case do.PointTo(source):
-            return "rejoined", f"follows {source}; no rebuild"
+            return Event.REJOINED, f"follows {source}; no rebuild"
         case do.EnableWrites():
-            return "opened", ""
+            return Event.OPENED, ""
         case do.KeepSettings():
-            kind, why = "settings-restored", f"{'; '.join(action.found)}: acknowledged writes depend on these settings"
+            return Event.SETTINGS_RESTORED, f"{'; '.join(action.found)}: acknowledged writes depend on these settings"
         case do.CheckAccounts() if names:
-            kind, why = "accounts-missing", f"{names}: created again"
+            return Event.ACCOUNTS_MISSING, f"{names}: created again"
         case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() if names:
-            kind, why = "sessions-ended", f"sessions of users {names} blocked a change of primary or of the sync set"
+            return Event.SESSIONS_ENDED, f"sessions of users {names} blocked a change of primary or of the sync set"
         case do.EndQueries() if names:
-            kind, why = "queries-ended", f"queries by users {names} blocked a change of primary or of the sync set"
-        case _:
-            return None
-    logger.warning("%s: %s", kind, why)
-    return kind, why
+            return Event.QUERIES_ENDED, f"queries by users {names} blocked a change of primary or of the sync set"
+    return None

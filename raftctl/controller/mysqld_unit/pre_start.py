@@ -21,6 +21,7 @@ import msgspec
 
 from raftctl import untrusted_files
 from raftctl.cluster.codec import from_json, to_json
+from raftctl.cluster.events import Event
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start_protocol import (
     AddHistory,
@@ -68,7 +69,7 @@ class PreStartCheck:
         except OSError as error:
             unanswered = contextlib.suppress(OSError, EOFError, msgspec.DecodeError)
             with unanswered, _controller(self._directory) as ask:
-                ask(AddHistory("start-check-failed", str(error)))
+                ask(AddHistory(Event.START_CHECK_FAILED, str(error)))
             raise
 
     def _check(self, files: unacknowledged.ServerFiles) -> None:
@@ -140,12 +141,13 @@ class PreStartCheck:
             else:
                 self._open = True
                 self._print(f"starts, but may have unacknowledged transactions. The check cannot remove them: {error}")
-                ask(AddHistory("unacknowledged-kept", str(error), {"reason": error.reason.value}))
+                ask(AddHistory(Event.UNACKNOWLEDGED_KEPT, str(error), {"reason": error.reason.value}))
             return
         count = cut.gtids.count()
         self._start(f"{count} unacknowledged transactions ({cut.gtids}) were removed and saved in {saved}")
         why = f"{count} unacknowledged transactions that {compared.primary} lacks; saved in {saved}"
-        ask(AddHistory("unacknowledged-removed", why, {"count": count, "gtids": str(cut.gtids), "saved": str(saved)}))
+        detail: dict[str, str | int | float | bool] = {"count": count, "gtids": str(cut.gtids), "saved": str(saved)}
+        ask(AddHistory(Event.UNACKNOWLEDGED_REMOVED, why, detail))
 
     def _print(self, text: str) -> None:
         if text != self._printed:

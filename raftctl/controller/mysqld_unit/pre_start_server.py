@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import from_json, to_json
+from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.history import History
@@ -92,7 +93,7 @@ class PreStartServer:
             case AddHistory(kind, why, detail):
                 if question != self._last_entry:  # systemd may start a failing mysqld several times a second
                     self._last_entry = question
-                    self.history.add(kind, why, detail=detail)
+                    self.history.add(Event(kind), why, detail=detail)
                 return Start("recorded")
             case MayCut(epoch):
                 return await self._may_cut(epoch)

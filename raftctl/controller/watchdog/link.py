@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from raftctl.cluster.events import Event
 from raftctl.controller.coordination.history import History
 from raftctl.controller.process.tasks import rest
 from raftctl.controller.watchdog.protocol import (
@@ -96,9 +97,9 @@ class WatchdogLink:
         before, self._pid = self._pid, pid
         self._heard = self._clock()
         if before not in (None, pid):
-            self._history.add("watchdog-restarted", f"watchdog process {pid} has replaced process {before}")
+            self._history.add(Event.WATCHDOG_RESTARTED, f"watchdog process {pid} has replaced process {before}")
         elif self._lost:
-            self._history.add("watchdog-back", f"watchdog process {pid} answers again")
+            self._history.add(Event.WATCHDOG_BACK, f"watchdog process {pid} answers again")
         self._lost = False
 
     async def _restart_watchdog(self) -> None:
@@ -110,7 +111,7 @@ class WatchdogLink:
             if not self._lost:
                 logger.warning("cannot restart the watchdog: %s", error)
                 why = f"cannot restart the watchdog, which fences mysqld if this controller hangs: {error}"
-                self._history.add("watchdog-down", why)
+                self._history.add(Event.WATCHDOG_DOWN, why)
             self._lost = True
         finally:
             self._heard = self._clock()  # gives the watchdog time to start
@@ -119,7 +120,7 @@ class WatchdogLink:
     def _take_fencings(self) -> None:
         try:
             for noted in take_fencings(self._files):
-                self._history.add(str(noted["kind"]), str(noted["why"]), detail=dict(noted["detail"]))
+                self._history.add(Event(noted["kind"]), str(noted["why"]), detail=dict(noted["detail"]))
         except (OSError, ValueError, KeyError, TypeError) as error:
             logger.warning("cannot read %s: %s", self._files.fencings, error)
 

@@ -6,7 +6,9 @@ import json
 import textwrap
 import time
 
-from raftctl.cli.history_view import timed
+from rich.console import Console
+
+from raftctl.cli.history_view import draw, timed
 from raftctl.cluster.state import HistoryEntry
 from tests.support.member_facts import replace
 
@@ -44,6 +46,13 @@ def entries() -> list[HistoryEntry]:
 
 def test_steps_of_a_change_carry_the_time_since_it_began():
     assert [entry.seconds for entry in timed(entries())] == [None, None, 0.041, 0.065]
+
+
+def test_a_kind_from_another_release_is_shown_as_it_is():
+    screen = Console(width=200)
+    with screen.capture() as captured:
+        screen.print(draw(timed([HistoryEntry(index=1, at_ms=BEGAN, kind="guard-back", epoch=1, by="db1")]), 200))
+    assert captured.get().split()[-3:] == ["guard-back", "1", "db1"]
 
 
 def test_a_switchover_counts_from_when_the_old_primary_stops():

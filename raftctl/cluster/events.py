@@ -1,0 +1,90 @@
+"""The catalogue of events in `raftctl history`.
+
+An event's value is stored and appears in JSON as `kind`: never change one. Stored fields have the type `str`, because
+another release may write kinds that this one does not know."""
+
+from __future__ import annotations
+
+import enum
+
+
+class Severity(enum.StrEnum):
+    INFO = "info"  # planned, or a step back to normal
+    WARNING = "warning"  # the cluster is weaker than before, or raftctl had to intervene
+    CRITICAL = "critical"  # writes have stopped, or data or safety are at risk
+
+
+class Event(enum.StrEnum):
+    """A kind of history entry. `meaning` is shown if the entry gives no reason of its own."""
+
+    severity: Severity
+    meaning: str
+
+    def __new__(cls, kind: str, severity: Severity = Severity.INFO, meaning: str = "") -> Event:
+        event = str.__new__(cls, kind)
+        event._value_, event.severity, event.meaning = kind, severity, meaning
+        return event
+
+    @classmethod
+    def _missing_(cls, value: object) -> Event:
+        """Accept a kind from another release. It keeps its text and counts as `info`."""
+        event = str.__new__(cls, value)
+        event._name_, event._value_, event.severity, event.meaning = "UNKNOWN", str(value), Severity.INFO, ""
+        return event
+
+    # The commands of the log, by their tags
+    INIT_CLUSTER = "init-cluster", Severity.INFO, "the cluster begins"
+    BEGIN_FAILOVER = "begin-failover", Severity.CRITICAL
+    BEGIN_SWITCHOVER = "begin-switchover", Severity.INFO
+    STOP_WRITES = "stop-writes", Severity.INFO
+    PROMOTE = "promote", Severity.INFO
+    ABORT_SWITCHOVER = "abort-switchover", Severity.WARNING
+    COMPLETE_PROMOTION = "complete-promotion", Severity.INFO, "the change is complete"
+    GROUP_ELECTED = "group-elected", Severity.WARNING
+    LOCKOUT = "lockout", Severity.WARNING
+    SHRINK_SYNC_SET = "shrink-sync-set", Severity.WARNING
+    ADMIT = "admit", Severity.INFO, "may replicate"
+    GROW_SYNC_SET = "grow-sync-set", Severity.INFO, "acknowledges writes"
+    CHANGE_ACKS = "change-acks", Severity.INFO
+    FORCE_MEMBERS = "force-members", Severity.CRITICAL
+    CHANGE_SETTINGS = "change-settings", Severity.INFO
+    ADD_MEMBER = "add-member", Severity.INFO
+    COMPLETE_JOIN = "complete-join", Severity.INFO
+    BEGIN_REMOVAL = "begin-removal", Severity.INFO
+    CANCEL_REMOVAL = "cancel-removal", Severity.WARNING
+    REMOVE_MEMBER = "remove-member", Severity.INFO
+    SET_MEMBER = "set-member", Severity.INFO
+    COMPLETE_RETIREMENT = "complete-retirement", Severity.INFO
+    BEGIN_REBUILD = "begin-rebuild", Severity.INFO
+    COMPLETE_REBUILD = "complete-rebuild", Severity.INFO
+    PAUSE = "pause", Severity.WARNING
+    RESUME = "resume", Severity.INFO, "the pause has ended"
+    LEARN_CERTIFICATE = "learn-certificate", Severity.INFO, "its certificate is known"
+    RAISE_VERSION = "raise-version", Severity.INFO
+
+    # What members report with the command `Record`
+    OPENED = "opened", Severity.INFO, "accepts writes"
+    FIRST_WRITE = "first-write", Severity.INFO, "has acknowledged its first write"
+    REJOINED = "rejoined", Severity.INFO
+    HOOK = "hook", Severity.INFO
+    HELD_BACK = "held-back", Severity.WARNING
+    FENCED = "fenced", Severity.WARNING
+    FENCING_FAILED = "fencing-failed", Severity.CRITICAL
+    FENCE_FROM_OUTSIDE = "fence-from-outside", Severity.WARNING
+    SETTINGS_RESTORED = "settings-restored", Severity.WARNING
+    ACCOUNTS_MISSING = "accounts-missing", Severity.WARNING
+    SESSIONS_ENDED = "sessions-ended", Severity.WARNING
+    QUERIES_ENDED = "queries-ended", Severity.WARNING
+    START_CHECK_FAILED = "start-check-failed", Severity.CRITICAL
+    UNACKNOWLEDGED_REMOVED = "unacknowledged-removed", Severity.WARNING
+    UNACKNOWLEDGED_KEPT = "unacknowledged-kept", Severity.WARNING
+    DATA_DAMAGED = "data-damaged", Severity.CRITICAL
+    ERRANT_TRANSACTIONS = "errant-transactions", Severity.WARNING
+    ERRANT_TRANSACTIONS_GONE = "errant-transactions-gone", Severity.INFO
+    ERRANT_SAVED = "errant-saved", Severity.WARNING
+    ERRANT_NOT_SAVED = "errant-not-saved", Severity.CRITICAL
+    REBUILD_STARTED = "rebuild-started", Severity.WARNING
+    REBUILT = "rebuilt", Severity.INFO
+    WATCHDOG_DOWN = "watchdog-down", Severity.CRITICAL
+    WATCHDOG_RESTARTED = "watchdog-restarted", Severity.WARNING
+    WATCHDOG_BACK = "watchdog-back", Severity.INFO
