@@ -15,7 +15,7 @@ import msgspec
 
 from raftctl.client.api import split_address
 from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Member, Phase
@@ -95,7 +95,7 @@ class Node:
             send=self.raft.send_app,
             holdings=self._holdings,
             fence=self._fence_lost,
-            facts=partial(member_facts, self),
+            facts=self.facts,
         )
         self._reporter = Reporter(
             me=self.name,
@@ -412,10 +412,17 @@ class Node:
         state = self.log.state
         return MemberReport(member=self.name, seq=seq, version=state.version, epoch=state.epoch)
 
-    @property
-    def secrets_in_use(self) -> str:
-        """The fingerprint of the secrets in use, or "" on a member without MySQL."""
-        return self._secrets_file.in_use if self._secrets_file is not None else ""
+    def facts(self) -> MemberFacts:
+        return member_facts(
+            self.report(),
+            self.state,
+            raft=self.raft,
+            leader=self.leader,
+            certificates=self.certificates,
+            secrets=self._secrets_file.in_use if self._secrets_file is not None else "",
+            reconciler=self.reconciler,
+            watchdog=self.watchdog,
+        )
 
     def _password(self, user: str, uid: str = "") -> Secret:
         assert self._secrets_file is not None, "a witness does not log in to MySQL"

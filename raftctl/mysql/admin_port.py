@@ -9,7 +9,7 @@ import sys
 from itertools import takewhile
 from pathlib import Path
 
-FILES = "mysqld.json"  # where mysqld's files are (mysql.unacknowledged.ServerFiles)
+FILES = "mysqld.json"  # where mysqld's files are (mysql.files.ServerFiles)
 _LOOPBACK = f"{int.from_bytes(socket.inet_aton('127.0.0.1'), sys.byteorder):08X}"  # as in /proc/net/tcp
 _LISTENS = "0A"  # the state of a listening socket
 

@@ -10,16 +10,14 @@ import contextlib
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.durable_file import sync_directory
 from raftctl.mysql.binlog import MAGIC, BinlogError, Unreadable, binlog_files, has, open_binlog
-
-if TYPE_CHECKING:
-    from raftctl.mysql.unacknowledged import ServerFiles
+from raftctl.mysql.files import ServerFiles
 
 
 class Saved(msgspec.Struct, frozen=True):

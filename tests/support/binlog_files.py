@@ -12,7 +12,7 @@ from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.mysql import unacknowledged
 from raftctl.mysql.binlog import MAGIC, open_binlog
 from raftctl.mysql.binlog_events import EventType
-from raftctl.mysql.unacknowledged import ServerFiles
+from raftctl.mysql.files import ServerFiles
 
 IN_USE = 1
 HEADER_BYTES = 19

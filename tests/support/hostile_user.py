@@ -36,9 +36,9 @@ from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.errors import RaftctlError
+from raftctl.mysql.files import ServerFiles
 from raftctl.mysql.relay_log import sync_relay_logs
 from raftctl.mysql.saved import save_transactions
-from raftctl.mysql.unacknowledged import ServerFiles
 from tests.support import binlog_files as made
 from tests.support.member_facts import cluster_state
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -91,11 +92,10 @@ def imports(path: Path) -> Iterator[str]:
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom) and node.level == 0 and node.module:
-            if node.module == "raftctl":
-                yield from (f"raftctl.{alias.name}" for alias in node.names)
-            else:
-                yield node.module
+        elif isinstance(node, ast.ImportFrom):
+            assert node.level == 0, f"{path}: a relative import would escape these rules"
+            yield str(node.module)
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)  # the name may be a module
 
 
 @pytest.mark.parametrize("path", modules(), ids=lambda p: str(p.relative_to(PACKAGE)))
@@ -137,3 +137,17 @@ def test_guarded_rooms_exist() -> None:
     rooms = {room(path) for path in modules()}
     assert set(MAY_IMPORT) <= rooms
     assert rooms - set(MAY_IMPORT) - EVERYBODY <= {"cli", "__main__", "__init__"}
+
+
+def module_name(path: Path) -> str:
+    return ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts).removesuffix(".__init__")
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    """Imports inside functions and under TYPE_CHECKING count, too."""
+    graph = {module_name(path): set(imports(path)) - {module_name(path)} for path in modules()}
+    assert "raftctl.mysql.fencing" in graph["raftctl.controller.fencing"], "`from package import module` counts"
+    try:
+        graphlib.TopologicalSorter(graph).prepare()
+    except graphlib.CycleError as error:
+        pytest.fail(" imports ".join(reversed(error.args[1])))

@@ -40,7 +40,6 @@ from raftctl.controller.coordination.operations import (
     no_quorum,
     refused,
 )
-from raftctl.controller.member_facts import member_facts
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.inventory.fields import parse_duration
@@ -148,7 +147,7 @@ class Api:
     # --- reads -----------------------------------------------------------------------------------------
 
     async def member(self, _: web.Request) -> web.Response:
-        return _json(member_facts(self._node))
+        return _json(self._node.facts())
 
     async def status(self, _: web.Request) -> web.Response:
         """Return the status of the whole cluster, as of now. Asks all other controllers."""
@@ -156,7 +155,7 @@ class Api:
         members = node.members
         peers = [name for name in members if name != node.name]
         found = await asyncio.gather(*(node.questions.facts_of(name, STATUS_SECONDS) for name in peers))
-        answers: dict[str, Answer] = {**dict(zip(peers, found, strict=True)), node.name: member_facts(node)}
+        answers: dict[str, Answer] = {**dict(zip(peers, found, strict=True)), node.name: node.facts()}
         return _json(build_status(members=members, answers=answers, cluster=node.config.cluster))
 
     async def history(self, _: web.Request) -> web.Response:

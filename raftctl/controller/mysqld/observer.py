@@ -20,9 +20,9 @@ from raftctl.hosts.dying_process import is_dying, watch_threads
 from raftctl.mysql.client import Connection, Endpoint, connect
 from raftctl.mysql.clone import CloneProgress, clone_progress
 from raftctl.mysql.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
+from raftctl.mysql.files import ServerFiles, server_files
 from raftctl.mysql.group import read_view
 from raftctl.mysql.observe import observe
-from raftctl.mysql.unacknowledged import ServerFiles, server_files
 from raftctl.planner.memory import ProbeResult
 
 PROBE_SECONDS: Final = 1.0

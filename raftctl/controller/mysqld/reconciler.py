@@ -36,9 +36,9 @@ from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.clone import CloneProgress
 from raftctl.mysql.errors import LockWaitTimeout
+from raftctl.mysql.files import ServerFiles, directories_of
 from raftctl.mysql.group import prove_commit
 from raftctl.mysql.saved import newest
-from raftctl.mysql.unacknowledged import ServerFiles, directories_of
 from raftctl.planner import actions as do
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.lease import Lease

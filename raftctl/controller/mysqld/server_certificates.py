@@ -23,7 +23,7 @@ from raftctl.member_files.config import load, load_secrets
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.certificates import authority_file, read_certificate
 from raftctl.mysql.client import Endpoint, connect
-from raftctl.mysql.unacknowledged import ServerFiles, server_files
+from raftctl.mysql.files import ServerFiles, server_files
 from raftctl.planner.group.settings import AUTHORITIES
 
 logger = logging.getLogger(__name__)

@@ -36,6 +36,7 @@ from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
 from raftctl.mysql import unacknowledged
 from raftctl.mysql.binlog import BinlogError, Unreadable, open_binlog
+from raftctl.mysql.files import ServerFiles
 from raftctl.planner.pre_start import Start, Wait
 
 POLL_SECONDS: Final = 0.05
@@ -72,7 +73,7 @@ class PreStartCheck:
                 ask(AddHistory(Event.START_CHECK_FAILED, str(error)))
             raise
 
-    def _check(self, files: unacknowledged.ServerFiles) -> None:
+    def _check(self, files: ServerFiles) -> None:
         with unacknowledged.held_down(files):
             mark = self._directory / protocol.NEW_UUID
             rebuilt = clone_mark.count_start(self._directory)
@@ -87,7 +88,7 @@ class PreStartCheck:
             else:
                 self._ask(files)
 
-    def _ask(self, files: unacknowledged.ServerFiles) -> None:
+    def _ask(self, files: ServerFiles) -> None:
         while not self._is_open():
             try:
                 with _controller(self._directory) as ask:
@@ -110,7 +111,7 @@ class PreStartCheck:
         self._open = True
         self._print(f"starts: {why}")
 
-    def _converse(self, ask: _Ask, files: unacknowledged.ServerFiles) -> None:
+    def _converse(self, ask: _Ask, files: ServerFiles) -> None:
         while not self._is_open():
             match ask(MayStart(read_only=_starts_read_only(files))):
                 case Start(why):
@@ -121,7 +122,7 @@ class PreStartCheck:
                 case Compared() as compared:
                     self._compare(ask, files, compared)
 
-    def _compare(self, ask: _Ask, files: unacknowledged.ServerFiles, compared: Compared) -> None:
+    def _compare(self, ask: _Ask, files: ServerFiles, compared: Compared) -> None:
         """Try to truncate the binary log, so that it has no transaction that the primary lacks.
 
         Remove nothing if the controller reports that a new change of primary has begun in the meantime."""
@@ -174,7 +175,7 @@ def _controller(directory: Path) -> Iterator[_Ask]:
         yield ask
 
 
-def _is_damaged(directory: Path, files: unacknowledged.ServerFiles) -> bool:
+def _is_damaged(directory: Path, files: ServerFiles) -> bool:
     """Whether InnoDB reported that this server's data are damaged.
 
     raftctl records the damage under the server's UUID, and would forget it if the UUID changed.
@@ -187,7 +188,7 @@ def _is_damaged(directory: Path, files: unacknowledged.ServerFiles) -> bool:
     return damage is not None and damage.server_uuid.encode() in uuid_file
 
 
-def _nothing_to_remove(files: unacknowledged.ServerFiles) -> str:
+def _nothing_to_remove(files: ServerFiles) -> str:
     """Return the reason to leave the binary log unchanged. One reason is a clean shutdown.
 
     Return "" after a crash or a read error. The caller must then try to remove the unacknowledged transactions."""
@@ -198,7 +199,7 @@ def _nothing_to_remove(files: unacknowledged.ServerFiles) -> str:
         return f"it has no binary log ({error})" if error.reason is Unreadable.NO_FILE else ""
 
 
-def _starts_read_only(files: unacknowledged.ServerFiles) -> bool:
+def _starts_read_only(files: ServerFiles) -> bool:
     """Whether mysqld will start read-only. False if SET PERSIST may have changed that setting."""
     try:
         persisted = untrusted_files.read(Path(files.datadir, "mysqld-auto.cnf"), owner=files.owner, limit=1 << 20)

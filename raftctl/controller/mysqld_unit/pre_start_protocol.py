@@ -12,7 +12,7 @@ import msgspec
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.admin_port import FILES
-from raftctl.mysql.unacknowledged import ServerFiles
+from raftctl.mysql.files import ServerFiles
 from raftctl.planner.pre_start import Start, Wait
 
 SOCKET = "pre-start.sock"

@@ -19,12 +19,12 @@ from raftctl.mysql.accounts import (
 )
 from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.files import server_files
 from raftctl.mysql.kept_settings import restore
 from raftctl.mysql.observe import observe
 from raftctl.mysql.replication import stop_replica
 from raftctl.mysql.semisync import flush_pending_acks, waiting_sessions
 from raftctl.mysql.sessions import kill
-from raftctl.mysql.unacknowledged import server_files
 from raftctl.secret import Secret
 from tests.support.mysql_members import (
     DEADLINE_S,

@@ -27,7 +27,7 @@ from raftctl.mysql.errors import (
     StatementTimeout,
     TooManyConnections,
 )
-from raftctl.mysql.unacknowledged import server_files
+from raftctl.mysql.files import server_files
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, start_members
 from tests.support.mysqld import MySQLFactory, free_port

@@ -14,6 +14,7 @@ from raftctl.mysql import unacknowledged
 from raftctl.mysql.binlog import open_binlog
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection
+from raftctl.mysql.files import ServerFiles, server_files
 from raftctl.mysql.observe import parse_owned
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.binlog_files import held
@@ -71,14 +72,14 @@ def written(member: MySQLMember) -> GTIDSet:
         return parse_owned(admin.scalar("SELECT @@GLOBAL.gtid_owned")) | GTIDSet.parse(executed(member))
 
 
-def files_of(member: MySQLMember) -> unacknowledged.ServerFiles:
+def files_of(member: MySQLMember) -> ServerFiles:
     with member.admin() as admin:
-        files = unacknowledged.server_files(admin, timeout=DEADLINE_S)
+        files = server_files(admin, timeout=DEADLINE_S)
     assert files is not None
     return files
 
 
-def source_without_replicas(make: MySQLFactory) -> tuple[MySQLMember, GTIDSet, unacknowledged.ServerFiles]:
+def source_without_replicas(make: MySQLFactory) -> tuple[MySQLMember, GTIDSet, ServerFiles]:
     """Return a primary whose commits now wait, its transactions so far, and its files."""
     member = server_with_rows(make)
     with member.admin() as admin:
@@ -109,7 +110,7 @@ def crash_with(member: MySQLMember, statements: list[str], kept: GTIDSet) -> GTI
     return lacking
 
 
-def cut(files: unacknowledged.ServerFiles, keep: GTIDSet, directory: Path) -> unacknowledged.Cut:
+def cut(files: ServerFiles, keep: GTIDSet, directory: Path) -> unacknowledged.Cut:
     with unacknowledged.held_down(files), unacknowledged.last_binlog(files) as binlog:
         plan = unacknowledged.plan_cut(binlog, keep)
         unacknowledged.save(binlog, plan, directory)
@@ -117,7 +118,7 @@ def cut(files: unacknowledged.ServerFiles, keep: GTIDSet, directory: Path) -> un
         return plan
 
 
-def reason_for_no_cut(files: unacknowledged.ServerFiles, keep: GTIDSet) -> unacknowledged.NotCutReason:
+def reason_for_no_cut(files: ServerFiles, keep: GTIDSet) -> unacknowledged.NotCutReason:
     with pytest.raises(unacknowledged.NotCut) as caught, unacknowledged.last_binlog(files) as binlog:
         unacknowledged.plan_cut(binlog, keep)
     return caught.value.reason
@@ -319,7 +320,7 @@ def insert_often(member: MySQLMember) -> None:
             root.execute(f"INSERT INTO t.t (v) VALUES ({n})")
 
 
-def read_last(files: unacknowledged.ServerFiles) -> GTIDSet:
+def read_last(files: ServerFiles) -> GTIDSet:
     with open_binlog(unacknowledged.last_file(files)) as binlog:
         for found in binlog.transactions():
             assert binlog.last_event(found), found

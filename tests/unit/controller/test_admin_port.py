@@ -10,7 +10,7 @@ import pytest
 
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.mysql import admin_port
-from raftctl.mysql.unacknowledged import ServerFiles
+from raftctl.mysql.files import ServerFiles
 
 ME = os.geteuid()
 

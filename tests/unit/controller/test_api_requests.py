@@ -46,10 +46,10 @@ async def test_every_error_is_json_with_a_reason(
 
 
 async def test_an_internal_error_reveals_no_details(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(*_: object) -> None:
+    def broken(*_: object, **__: object) -> None:
         raise RuntimeError("s3cret")
 
-    monkeypatch.setattr("raftctl.controller.api.routes.member_facts", broken)
+    monkeypatch.setattr("raftctl.controller.node.member_facts", broken)
     async with api(tmp_path) as ask, ask("GET", "/v1/member") as answer:
         assert answer.status == 500
         assert (await answer.json())["reason"] == "internal-server-error"

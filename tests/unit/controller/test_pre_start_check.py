@@ -22,7 +22,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck, run
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.errors import MySQLError
-from raftctl.mysql import unacknowledged
+from raftctl.mysql.files import ServerFiles
 from raftctl.untrusted_files import UnexpectedFile
 from tests.support import binlog_files as made
 from tests.support.member_facts import cluster_state
@@ -39,7 +39,7 @@ class Host:
     """db1, whose mysqld crashed with A:1-9 in its binary log."""
 
     directory: Path
-    files: unacknowledged.ServerFiles
+    files: ServerFiles
     state: ClusterState = FOLLOWER
     holdings: dict[str, str] = dataclasses.field(default_factory=lambda: {"db2": f"{A}:1-7"})
     quorum: bool = True
@@ -297,7 +297,7 @@ def test_a_mysqld_that_was_never_managed_starts_at_once(tmp_path: Path) -> None:
 
 def test_an_empty_data_directory_is_no_crash(tmp_path: Path) -> None:
     nowhere = str(tmp_path / "gone")
-    files = unacknowledged.ServerFiles(
+    files = ServerFiles(
         datadir=nowhere, binlog_index=f"{nowhere}/binlog.index", system_tablespace=f"{nowhere}/x", owner=os.getuid()
     )
     protocol.remember(tmp_path, files)

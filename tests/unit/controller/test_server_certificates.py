@@ -8,7 +8,7 @@ from pathlib import Path
 from raftctl.cluster.state import ServerCertificate
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles
 from raftctl.mysql.certificates import authority_file
-from raftctl.mysql.unacknowledged import ServerFiles
+from raftctl.mysql.files import ServerFiles
 from raftctl.planner.group.settings import AUTHORITIES
 
 

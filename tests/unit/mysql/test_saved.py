@@ -11,8 +11,9 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.mysql.binlog import MAGIC, BinlogError
+from raftctl.mysql.files import ServerFiles
 from raftctl.mysql.saved import newest, save_transactions, saved_in
-from raftctl.mysql.unacknowledged import ServerFiles, last_binlog, plan_cut, save
+from raftctl.mysql.unacknowledged import last_binlog, plan_cut, save
 from tests.support import binlog_files as made
 
 A, B = "aaaaaaaa-0000-0000-0000-000000000000", "bbbbbbbb-0000-0000-0000-000000000000"

@@ -15,7 +15,8 @@ from hypothesis import strategies as st
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.errors import HostError
 from raftctl.mysql import unacknowledged
-from raftctl.mysql.unacknowledged import Cut, NotCut, NotCutReason, ServerFiles
+from raftctl.mysql.files import ServerFiles
+from raftctl.mysql.unacknowledged import Cut, NotCut, NotCutReason
 from tests.support import binlog_files as made
 
 A = "aaaaaaaa-0000-0000-0000-000000000001"
