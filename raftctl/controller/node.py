@@ -11,8 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
-
 from raftctl.client.api import split_address
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport
@@ -23,9 +21,10 @@ from raftctl.consensus.types import Config, NotLeader, RaftEvent, Role
 from raftctl.controller.certificates import Certificates
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.dispatch import Dispatcher
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
-from raftctl.controller.coordination.known_members import KnownMembers, MemberList
+from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.leader_requests import LeaderRequests
 from raftctl.controller.coordination.member_questions import MemberQuestions
@@ -51,7 +50,6 @@ from raftctl.mysql.accounts import ADMIN_USER, FENCER_USER
 from raftctl.mysql.client import Endpoint
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
-from raftctl.planner.reports import awaits_last_writes
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 from raftctl.raftnode.transport import Address
@@ -105,8 +103,18 @@ class Node:
             lease=self.lease,
             report=self.report,
             extended=self._lease_extended,
-            missed=self._primary_missed,
+            missed=self._poke,  # check whether this replica still hears the primary's mysqld
             clock=clock.now,
+        )
+        self._dispatcher: Dispatcher = Dispatcher(
+            me=self.name,
+            raft=self.raft,
+            log=self.log,
+            known=self.known,
+            reporter=self._reporter,
+            requests=self.requests,
+            questions=self.questions,
+            poke=self._poke,
         )
         self.reconciler, self.watchdog = self._make_mysqld_parts()
         hooks = Hooks(
@@ -154,7 +162,7 @@ class Node:
             take_snapshot=self.log.take_snapshot,
             load_snapshot=self.log.load_snapshot,
             on_event=self._raft_event,
-            on_app_message=self._received,
+            on_app_message=lambda peer, body: self._dispatcher.received(peer, body),  # noqa: PLW0108 (it is made later)
             on_role_change=self._role_changed,
             on_superseded=self._superseded,
             clock=clock.now,
@@ -297,8 +305,8 @@ class Node:
         if event.kind == NodeEventKind.PEER_DISCONNECTED:
             peer = event.detail["peer"]
             self.questions.lost(peer)
-            if peer == self.log.state.primary and self.reconciler is not None:
-                self.reconciler.poke()  # check whether this replica still receives from that host
+            if peer == self.log.state.primary:
+                self._poke()  # check whether this replica still receives from that host
 
     def _role_changed(self, role: Role, term: int, leader: str) -> None:
         self.elections += role is Role.CANDIDATE
@@ -329,46 +337,6 @@ class Node:
             else:
                 break
         self.superseded.set()
-
-    def _primary_missed(self) -> None:
-        if self.reconciler is not None:
-            self.reconciler.poke()  # check whether this replica still hears the primary's mysqld
-
-    def _received(self, peer: str, body: bytes) -> None:
-        try:
-            message = messages.decode(body)
-        except (msgspec.DecodeError, ValueError) as error:
-            logger.warning("cannot read a message from %s: %s", peer, error)
-            return
-        match message:
-            case messages.ReportMessage(report, member_list):
-                self._reporter.heard(peer, report)
-                if self.reconciler is not None and awaits_last_writes(self.log.state, self.name, report):
-                    self.reconciler.poke()  # report at once when the old primary's last writes have arrived
-                newest = self.known.newest
-                if member_list < newest.number:
-                    newer = messages.MemberListMessage(newest.number, newest.members)
-                    self.raft.send_app(peer, messages.encode(newer))
-            case messages.MemberListMessage(number, members):
-                status = self.raft.status()
-                if status.leader not in (self.name, *status.connected):  # a leader's log would provide the members
-                    self.known.use(MemberList(number, members))
-            case messages.LeaseGrant():
-                if peer == self.raft.status().leader:
-                    self._reporter.granted(message)
-            case messages.Ask() | messages.AskMember():
-                in_background(self._answer(peer, message))
-            case messages.LeaderAnswer():
-                self.requests.answered(peer, message)
-            case messages.MemberAnswer():
-                self.questions.answered(peer, message.request_id, message)
-
-    async def _answer(self, peer: str, ask: messages.Ask | messages.AskMember) -> None:
-        if isinstance(ask, messages.Ask):
-            answer: messages.MemberMessage = messages.LeaderAnswer(ask.request_id, await self._serve(peer, ask.request))
-        else:
-            answer = await self.questions.serve(peer, ask)
-        self.raft.send_app(peer, messages.encode(answer))
 
     # --- requests --------------------------------------------------------------------------------------
 
@@ -435,7 +403,11 @@ class Node:
     def _lease_extended(self, is_new: bool) -> None:
         if is_new and self.watchdog is not None:
             self.watchdog.renew()
-        if is_new and self.reconciler is not None:
+        if is_new:
+            self._poke()
+
+    def _poke(self) -> None:
+        if self.reconciler is not None:
             self.reconciler.poke()
 
     def _renewal(self, reconciler: MysqldReconciler) -> Renewal:
