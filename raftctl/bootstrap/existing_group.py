@@ -7,23 +7,16 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap.checks.host_facts import ServerFacts
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.state import Member, MemberRole, Settings
 from raftctl.errors import RefusedError
 from raftctl.inventory.group_settings import CHANGEABLE, with_kept
 from raftctl.inventory.model import ClusterInventory, InventoryHost
-from raftctl.mysql import group
-from raftctl.mysql.accounts import unlogged_and_writable
-from raftctl.mysql.client import Connection
+from raftctl.mysql.server_facts import ServerFacts
 from raftctl.planner.group.settings import WEIGHT
-
-_SECONDS: Final = 10.0
-_SYNCED: Final = ("sync_binlog", "innodb_flush_log_at_trx_commit")
 
 
 class GroupRefusal(enum.StrEnum):
@@ -123,24 +116,6 @@ def _check_others(servers: Mapping[str, ServerFacts], inside: Mapping[str, objec
         if extra:
             what = f"{name} is not in the group and has {extra.count()} transactions that the group lacks"
             raise _refused(GroupRefusal.DIVERGED, what, "save them and empty that server (RESET BINARY LOGS AND GTIDS)")
-
-
-def take_over(conn: Connection, account: group.GroupAccount, *, is_xcom: bool) -> None:
-    """Prepare a running group member for its controller. Can be repeated.
-
-    `conn` is logged in as the DBA. The group's `account` must already exist on all members. Raises MySQLError."""
-    with unlogged_and_writable(conn):
-        if not conn.scalar("SELECT COUNT(*) FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'"):
-            conn.execute("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")
-    for name in _SYNCED:
-        conn.execute(f"SET GLOBAL {name} = 1")
-    settings = {"start_on_boot": "OFF", "autorejoin_tries": "0", "bootstrap_group": "OFF"}
-    if is_xcom:  # persist the current ssl_mode: the next start needs it, and it may be in no option file
-        settings["ssl_mode"] = str(conn.scalar("SELECT @@GLOBAL.group_replication_ssl_mode"))
-    else:
-        settings["ssl_mode"] = "REQUIRED"  # the replication account needs TLS
-    group.change_settings(conn, settings, timeout=_SECONDS)
-    group.use_account(conn, account, timeout=_SECONDS)
 
 
 def _not_online(message: str) -> RefusedError:

@@ -15,16 +15,16 @@ from raftctl.client.waiting import poll
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member
 from raftctl.cluster.status_model import ClusterStatus, Health
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, data_names
 from raftctl.member_files.config import Secrets
+from raftctl.mysql import variables
 from raftctl.mysql.accounts import keep_accounts, remote_users
 from raftctl.mysql.client import Connection, Endpoint
-from raftctl.mysql.fencing import set_super_read_only
-from raftctl.mysql.version import ServerVersion
+from raftctl.mysql.fencing import allow_writes, set_super_read_only
+from raftctl.mysql.replication import has_channels, reset_binary_logs
 from raftctl.planner.engines import rules_for
 
 _API_SECONDS: Final = 2.0
@@ -62,8 +62,7 @@ def wait_for_leader(api: ApiClient, members: Mapping[str, Member], *, timeout: f
 def forget_installation(endpoint: Endpoint) -> None:
     """Delete the binary logs and GTIDs left by MySQL's installation. Raises MySQLError."""
     with log_in(endpoint) as conn:
-        version = ServerVersion.parse(str(conn.scalar("SELECT VERSION()")))
-        conn.execute(version.reset_binary_logs, timeout=_READ_ONLY_SECONDS)
+        reset_binary_logs(conn, timeout=_READ_ONLY_SECONDS)
 
 
 def create_replication_accounts(endpoint: Endpoint, cluster: ClusterInventory, secrets: Secrets) -> None:
@@ -83,8 +82,8 @@ def accept_writes(endpoint: Endpoint) -> None:
     An interrupted bootstrap may have left the server read-only, and the copy can take hours. Does nothing if the server
     has a replication source. Raises MySQLError."""
     with log_in(endpoint) as conn:
-        if not conn.scalar("SELECT COUNT(*) FROM performance_schema.replication_connection_configuration"):
-            conn.execute("SET GLOBAL read_only = OFF")
+        if not has_channels(conn):
+            allow_writes(conn)
 
 
 def initialize(
@@ -95,8 +94,8 @@ def initialize(
     Makes the primary read-only first. Its controller makes it writable again later. `endpoint` says how to connect to
     the primary. Raises NoQuorumError or RefusedError. After RefusedError, the read-only settings are as before."""
     with log_in(endpoint) as conn:
-        was_writable = not conn.scalar("SELECT @@GLOBAL.super_read_only")
-        was_open = not conn.scalar("SELECT @@GLOBAL.read_only")
+        was_writable = not variables.read(conn, "super_read_only")
+        was_open = not variables.read(conn, "read_only")
         try:
             # Stop writes first. A failover could lose a write that is not in the entry: no replica acknowledges it yet.
             _refuse_writes(conn, primary, timeout=timeout)
@@ -106,9 +105,9 @@ def initialize(
             # The entry is certainly not committed, so no controller will make the server writable: do it here.
             # After any other error, the entry may be committed, so the server must stay read-only.
             if was_writable:
-                conn.execute("SET GLOBAL super_read_only = OFF")
+                allow_writes(conn, only_admins=True)
             if was_open:
-                conn.execute("SET GLOBAL read_only = OFF")
+                allow_writes(conn)
             raise
 
 
@@ -160,7 +159,7 @@ def _first_entry(cluster: ClusterInventory, conn: Connection, *, primary: str, b
         members=tuple(cluster.members().values()),
         settings=cluster.settings,
         primary=primary,
-        required_gtids=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed")),
+        required_gtids=variables.gtid_executed(conn),
         sync_set=data,
         required_acks=required_acks(cluster.settings, data),
     )

@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from raftctl.bootstrap.checks.host_facts import ServerFacts
 from raftctl.bootstrap.existing_group import ExistingGroup, find_group
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import RefusedError
 from raftctl.inventory.model import InventoryHost
+from raftctl.mysql.server_facts import ServerFacts
 
 
 class PrimaryRefusal(enum.StrEnum):

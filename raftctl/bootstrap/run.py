@@ -26,7 +26,7 @@ from raftctl.bootstrap.existing_cluster import (
     newest_state,
     with_uids,
 )
-from raftctl.bootstrap.existing_group import ExistingGroup, take_over
+from raftctl.bootstrap.existing_group import ExistingGroup
 from raftctl.bootstrap.host_plan import HostPlan, plan_host
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX, seed
@@ -43,7 +43,8 @@ from raftctl.errors import NoQuorumError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.group import GroupAccount
+from raftctl.mysql.group import GroupAccount, take_over
+from raftctl.mysql.variables import gtid_executed
 from raftctl.planner.engines import rules_for
 
 TIMEOUT_SECONDS = 120.0
@@ -252,7 +253,7 @@ class _Bootstrap:
         host = self._cluster.host(name)
         admin = admin_endpoint(host, self._cluster.admin, self._admin_password)
         with log_in(own_endpoint(host, self._credentials.secrets) if own else admin) as conn:
-            return GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed"))
+            return gtid_executed(conn)
 
     def _set_up_hosts(self, plans: list[HostPlan], *, new: Collection[str]) -> None:
         if self._new_files:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, failures
-from raftctl.bootstrap.checks.host_facts import mysql_facts
 from raftctl.bootstrap.checks.preflight import wrong_configuration
 from raftctl.bootstrap.host_plan import HostPlan, write_files
 from raftctl.bootstrap.install import system
@@ -19,8 +18,10 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files import clone_mark
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql import kept_settings
+from raftctl.mysql import kept_settings, variables
 from raftctl.mysql.accounts import ADMIN_USER, create_admin
+from raftctl.mysql.fencing import allow_writes
+from raftctl.mysql.server_facts import mysql_facts
 from raftctl.planner.engines import rules_for
 from raftctl.secret import Secret
 
@@ -60,8 +61,7 @@ def set_up(
         reach(plan.host).write_file(HostLayout(plan.host.directory).restart_pending, b"", mode=0o600)
     if plan.system.restart_mysqld:
         with log_in(admin) as conn:  # RESET PERSIST for NEVER_PERSISTED: persisted values override all option files
-            rows = conn.query("SELECT VARIABLE_NAME AS name FROM performance_schema.persisted_variables")
-            kept_settings.restore(conn, (), [row["name"] for row in rows], timeout=CALL_SECONDS)
+            kept_settings.restore(conn, (), variables.persisted(conn), timeout=CALL_SECONDS)
     system.apply(plan.host, plan.system, progress=step)
     if plan.system.restart_mysqld:
         with log_in(admin) as conn:
@@ -69,7 +69,7 @@ def set_up(
                 facts = mysql_facts(conn, is_admin=True, own_account=False)
             finally:
                 if plan.reopen:  # let applications write again, even if reading the facts failed
-                    conn.execute("SET GLOBAL read_only = OFF")  # this also turns off super_read_only
+                    allow_writes(conn)
         # the DBA's own option files override raftctl's if mysqld reads them later
         if findings := wrong_configuration(plan.host, facts, in_group=in_group):
             raise RefusedError(
@@ -81,7 +81,7 @@ def set_up(
     if plan.server_id is not None or plan.admin_account:
         with log_in(admin) as conn:
             if plan.server_id is not None:
-                conn.execute("SET GLOBAL server_id = %s", (plan.server_id,))
+                variables.set_server_id(conn, plan.server_id)
             if plan.admin_account:
                 step("creating raftctl's MySQL account")
                 create_admin(conn, secrets.password(ADMIN_USER), in_group=in_group)

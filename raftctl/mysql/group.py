@@ -17,9 +17,11 @@ import msgspec
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
+from raftctl.mysql.accounts import unlogged_and_writable
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Endpoint, Row, connect
 from raftctl.mysql.errors import NotVerified
+from raftctl.mysql.fencing import allow_writes
 from raftctl.mysql.observe import ACCOUNTS_LOCKED
 from raftctl.mysql.relay_log import UNSYNCED_EVENTS
 from raftctl.secret import Secret
@@ -162,6 +164,13 @@ def never_wait(conn: Connection) -> None:
         conn.execute("SET SESSION group_replication_consistency = 'EVENTUAL'")
 
 
+def avoid_privilege_lock(conn: Connection) -> None:
+    """Keep this session's probes from waiting for a statement like CREATE USER, which cannot commit without a majority.
+
+    Such a statement locks MySQL's privileges, but a session has its own copy of those for its default database."""
+    conn.execute("USE performance_schema")
+
+
 def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, str] = _NONE, *, timeout: float) -> None:
     """Set the variables of the Group Replication plugin before the plugin starts.
 
@@ -212,6 +221,24 @@ def use_account(conn: Connection, account: GroupAccount, *, timeout: float) -> N
         (account.user, account.password),
         timeout=timeout,
     )
+
+
+def take_over(conn: Connection, account: GroupAccount, *, is_xcom: bool, timeout: float = 10.0) -> None:
+    """Prepare a running group member for its controller. Can be repeated.
+
+    `conn` is logged in as the DBA. The group's `account` must already exist on all members. Raises MySQLError."""
+    with unlogged_and_writable(conn):
+        if not conn.scalar("SELECT COUNT(*) FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'"):
+            conn.execute("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")
+    for name in ("sync_binlog", "innodb_flush_log_at_trx_commit"):
+        conn.execute(f"SET GLOBAL {name} = 1")
+    settings = {"start_on_boot": "OFF", "autorejoin_tries": "0", "bootstrap_group": "OFF"}
+    if is_xcom:  # persist the current ssl_mode: the next start needs it, and it may be in no option file
+        settings["ssl_mode"] = str(conn.scalar("SELECT @@GLOBAL.group_replication_ssl_mode"))
+    else:
+        settings["ssl_mode"] = "REQUIRED"  # the replication account needs TLS
+    change_settings(conn, settings, timeout=timeout)
+    use_account(conn, account, timeout=timeout)
 
 
 def found(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
@@ -279,7 +306,7 @@ def enable_writes(conn: Connection, *, timeout: float) -> None:
     """Turn read_only off. Raises MySQLError unless this server is the group's primary."""
     if not read_view(conn, timeout=timeout).is_primary:
         raise MySQLError(f"{conn.endpoint} is not the group's primary")
-    conn.execute("SET GLOBAL read_only = OFF", timeout=timeout)
+    allow_writes(conn, timeout=timeout)
 
 
 def change_mode(conn: Connection, *, single_primary: bool, timeout: float) -> None:

@@ -14,6 +14,7 @@ from raftctl.mysql.client import Connection
 from raftctl.mysql.errors import NotApplied, NotVerified
 from raftctl.mysql.relay_log import sync_relay_logs
 from raftctl.mysql.sessions import end_own_sessions, end_sessions
+from raftctl.mysql.version import ServerVersion
 from raftctl.secret import Secret
 
 _WAIT_SLICE_S = 1.0
@@ -165,6 +166,15 @@ def forget_source(conn: Connection, *, timeout: float) -> None:
     _refuse_unapplied(conn)
     end_replication(conn, timeout=timeout)
     conn.execute("RESET REPLICA ALL", timeout=timeout)
+
+
+def has_channels(conn: Connection) -> bool:
+    return bool(conn.scalar("SELECT COUNT(*) FROM performance_schema.replication_connection_configuration"))
+
+
+def reset_binary_logs(conn: Connection, *, timeout: float) -> None:
+    """Delete all binary logs and GTIDs."""
+    conn.execute(ServerVersion.parse(conn.scalar("SELECT VERSION()")).reset_binary_logs, timeout=timeout)
 
 
 def end_replication(conn: Connection, *, timeout: float) -> None:

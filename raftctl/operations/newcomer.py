@@ -11,7 +11,7 @@ import msgspec
 
 from raftctl.bootstrap import host_plan
 from raftctl.bootstrap.checks.finding import Finding, failures
-from raftctl.bootstrap.checks.host_facts import HostFacts, ServerFacts, gather_facts, user_tables
+from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts
 from raftctl.bootstrap.checks.preflight import check_cluster, check_tables
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
@@ -29,6 +29,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.replication import stop_replica
+from raftctl.mysql.server_facts import ServerFacts, user_tables
 from raftctl.planner.engines import rules_for
 
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times

@@ -7,6 +7,7 @@ from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secre
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import NoQuorumError, UsageError
 from raftctl.inventory.model import ClusterInventory
+from raftctl.mysql.application import create_database
 from raftctl.mysql.client import connect
 from raftctl.secret import Secret
 
@@ -24,9 +25,5 @@ def create_application(cluster: ClusterInventory, *, database: str, user: str, p
     if not primary:
         raise NoQuorumError(f"{cluster.name} has no primary", hint="see `raftctl status`")
     endpoint = admin_endpoint(cluster.host(primary), cluster.admin, admin_secret(cluster.admin))
-    account = "%s@'%%' IDENTIFIED WITH caching_sha2_password BY %s REQUIRE NONE"
     with connect(endpoint, connect_timeout=CALL_SECONDS, timeout=_STATEMENT_SECONDS) as conn:
-        conn.execute(f"CREATE DATABASE IF NOT EXISTS `{database}`")
-        conn.execute(f"CREATE USER IF NOT EXISTS {account}", (user, password))
-        conn.execute(f"ALTER USER {account}", (user, password))
-        conn.execute(f"GRANT ALL ON `{database}`.* TO %s@'%%'", (user,))
+        create_database(conn, database, user=user, password=password)

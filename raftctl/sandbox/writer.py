@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from raftctl.errors import MySQLError
+from raftctl.mysql import application
 from raftctl.mysql.client import Connection, Endpoint, connect
 
 CALL_SECONDS: Final = 2.0
@@ -66,9 +67,7 @@ class Writer:
         while True:
             try:
                 with self._connect() as conn:
-                    # Group Replication accepts only tables with a primary key.
-                    columns = "id BIGINT AUTO_INCREMENT PRIMARY KEY, n BIGINT NOT NULL, KEY (n)"
-                    conn.execute(f"CREATE TABLE IF NOT EXISTS {self._table} ({columns}) ENGINE=InnoDB")
+                    application.create_table(conn, self._table)
                 break
             except MySQLError:
                 if time.monotonic() > deadline:
@@ -102,8 +101,7 @@ class Writer:
 
         Call it after `stop`."""
         with connect(endpoint, connect_timeout=10.0, timeout=60.0) as conn:
-            rows = conn.query(f"SELECT n, COUNT(*) AS copies FROM {self._table} GROUP BY n")  # noqa: S608
-        copies = {int(row["n"]): int(row["copies"]) for row in rows}
+            copies = application.count_copies(conn, self._table)
         acknowledged = set(self.acknowledged)
         return Tally(
             acknowledged=len(acknowledged),
@@ -128,7 +126,7 @@ class Writer:
                 try:
                     if conn is None:
                         conn = close.enter_context(self._connect())
-                    conn.execute(f"INSERT INTO {self._table} (n) VALUES (%s)", (number,))  # noqa: S608
+                    application.insert(conn, self._table, number)
                 except MySQLError as error:
                     self.errors.append(str(error))
                     close.close()

@@ -151,3 +151,21 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
         graphlib.TopologicalSorter(graph).prepare()
     except graphlib.CycleError as error:
         pytest.fail(" imports ".join(reversed(error.args[1])))
+
+
+def uses_of(attributes: set[str]) -> Iterator[tuple[Path, ast.Attribute]]:
+    for path in modules():
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Attribute) and node.attr in attributes:
+                yield path, node
+
+
+def test_all_sql_is_in_the_mysql_package() -> None:
+    """These are the only methods of a connection that send a statement."""
+    senders = {
+        path
+        for path, node in uses_of({"execute", "query", "scalar"})
+        if ast.unparse(node) != "request.query"  # of an HTTP request
+    }
+    assert PACKAGE / "mysql/fencing.py" in senders
+    assert {path for path in senders if room(path) not in {"mysql", "migrations"}} == set()

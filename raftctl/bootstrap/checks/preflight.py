@@ -10,7 +10,7 @@ import msgspec
 
 from raftctl.bootstrap.checks.finding import Finding, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_checks import check_hosts
-from raftctl.bootstrap.checks.host_facts import HostFacts, ServerFacts, UserTables
+from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
 from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
@@ -20,6 +20,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.relations import even_number
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.server_config import Setting, member_settings
+from raftctl.mysql.server_facts import ServerFacts, UserTables
 from raftctl.mysql.version import ServerVersion
 from raftctl.planner.engines import rules_for
 

@@ -18,6 +18,7 @@ from raftctl.cluster.events import Event
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit.pre_start_protocol import DAMAGE, Damage, known_damage
 from raftctl.errors import MySQLError
+from raftctl.mysql import variables
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.error_log import innodb_corruption
 from raftctl.mysql.sessions import WATCHER
@@ -68,8 +69,7 @@ class CorruptionWatch:
         if self._conn is None or self._conn.has_hung_up():
             endpoint = replace(self._context.endpoint, program=WATCHER)
             self._conn = connect(endpoint, connect_timeout=_CALL_SECONDS, timeout=_CALL_SECONDS)
-        uuid = self._conn.scalar("SELECT @@server_uuid")
-        return Damage(uuid, innodb_corruption(self._conn))
+        return Damage(variables.read(self._conn, "server_uuid"), innodb_corruption(self._conn))
 
     def _found(self, found: Damage, session: int) -> None:
         """Record the result of a search for damage in mysqld's error log.

@@ -18,7 +18,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
-from raftctl.mysql import accounts, blockers, clone, fencing, group, kept_settings, replication, semisync
+from raftctl.mysql import accounts, blockers, clone, fencing, group, kept_settings, replication, semisync, variables
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import AfterClone
 from raftctl.mysql.errors import NotVerified, StatementTimeout
@@ -126,12 +126,12 @@ class ActionExecutor:
                 users = accounts.remote_users(dict(members))
                 return tuple(accounts.missing_accounts(conn, users, timeout=ACCOUNTS_SECONDS))
             case do.DisableOfflineMode():
-                conn.execute("SET GLOBAL offline_mode = OFF")
+                fencing.set_online(conn)
             case do.EnableWrites() if rules_for(self._context.log.state.engine).is_mysql_group:
                 group.enable_writes(conn, timeout=seconds)
             case do.EnableWrites(acks):
                 semisync.require_acks(conn, acks, timeout=seconds)
-                conn.execute("SET GLOBAL read_only = OFF")  # turns super_read_only off as well
+                fencing.allow_writes(conn)
             case do.GroupAction():
                 self._group.carry_out(conn, action)
                 if isinstance(action, (do.FoundGroup, do.JoinGroup, do.UseGroupAccount)):
@@ -171,7 +171,7 @@ class ActionExecutor:
         users = accounts.remote_users(dict(action.members))
         passwords = {user: self._context.password(user, uid) for user, uid in users.items()}
         made = (
-            str(conn.scalar("SELECT @@server_uuid")),
+            variables.read(conn, "server_uuid"),
             *(f"{user} {password.reveal()}" for user, password in sorted(passwords.items())),
             *accounts.FENCER_PRIVILEGES,
             *accounts.READER_TABLES,

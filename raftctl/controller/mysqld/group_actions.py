@@ -8,7 +8,7 @@ from raftctl.cluster.group import name_of_group
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles
 from raftctl.errors import MySQLError
-from raftctl.mysql import group
+from raftctl.mysql import fencing, group, variables
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection
@@ -39,13 +39,13 @@ class GroupActions:
                 self._configure(conn)
                 group.found(conn, self._account(), timeout=START_SECONDS)
             case do.JoinGroup():
-                conn.execute("SET GLOBAL offline_mode = ON")
+                fencing.set_offline(conn, timeout=conn.timeout)
                 self._configure(conn)
                 group.join(conn, self._account(), timeout=START_SECONDS)
             case do.LeaveGroup():
                 group.leave(conn, timeout=LEAVE_SECONDS)
             case do.BecomePrimary():
-                own = str(conn.scalar("SELECT @@server_uuid"))
+                own = variables.read(conn, "server_uuid")
                 group.set_primary(conn, own, running_transactions_s=RUNNING_TRANSACTIONS_S, timeout=PRIMARY_SECONDS)
             case do.ChangeGroupMode(single_primary):
                 group.change_mode(conn, single_primary=single_primary, timeout=MODE_SECONDS)
@@ -56,7 +56,7 @@ class GroupActions:
             case do.UseGroupAccount():
                 group.use_account(conn, self._account(), timeout=LEAVE_SECONDS)
             case do.ForceGroup():
-                own = str(conn.scalar("SELECT @@GLOBAL.group_replication_local_address"))
+                own = variables.read(conn, "group_replication_local_address")
                 group.force_members(conn, [own], timeout=FORCE_SECONDS)
 
     def _configure(self, conn: Connection) -> None:

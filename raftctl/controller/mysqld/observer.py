@@ -21,7 +21,7 @@ from raftctl.mysql.client import Connection, Endpoint, connect
 from raftctl.mysql.clone import CloneProgress, clone_progress
 from raftctl.mysql.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.files import ServerFiles, server_files
-from raftctl.mysql.group import read_view
+from raftctl.mysql.group import avoid_privilege_lock, read_view
 from raftctl.mysql.observe import observe
 from raftctl.planner.memory import ProbeResult
 
@@ -119,9 +119,7 @@ class Observer:
         timeout = GROUP_PROBE_SECONDS if self._with_group() else PROBE_SECONDS
         conn = connect(self._endpoint, connect_timeout=PROBE_SECONDS, timeout=timeout)
         if self._with_group():
-            # A statement like CREATE USER locks MySQL's privileges until it commits, which never happens without a
-            # majority. Probes avoid that lock: a session has its own copy of its privileges for the default database.
-            conn.execute("USE performance_schema")
+            avoid_privilege_lock(conn)
         self._session += 1
         self.files = server_files(conn, timeout=PROBE_SECONDS) or self.files
         return conn

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from raftctl.bootstrap.checks.finding import Finding, Severity
-from raftctl.bootstrap.checks.host_facts import HostFacts, ServerFacts, UserTables
+from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import REQUIRED_PLUGINS, check_cluster
 from raftctl.bootstrap.existing_group import GroupRefusal, find_group, kept_priorities, kept_settings
 from raftctl.bootstrap.primary import choose_primary
@@ -16,6 +16,7 @@ from raftctl.cluster.state import Engine, Settings
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
+from raftctl.mysql.server_facts import ServerFacts, UserTables
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts
 

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftctl.bootstrap.checks.host_facts import ReplicationChannel, ServerFacts, UserTables
 from raftctl.bootstrap.primary import FirstPrimary, PrimaryRefusal, choose_primary, read_sources_last
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
+from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables
 
 A, B = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa", "bbbbbbbb-bbbb-bbbb-bbbb-bbbbbbbbbbbb"
 

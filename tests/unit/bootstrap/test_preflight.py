@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from raftctl.bootstrap.checks.finding import Finding, Severity, failures
-from raftctl.bootstrap.checks.host_facts import HostFacts, ReplicationChannel, ServerFacts, UserTables
+from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import (
     ADVISED_SETTINGS,
     REQUIRED_PLUGINS,
@@ -22,6 +22,7 @@ from raftctl.cluster.state import Engine
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.server_config import member_settings
+from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts, configuration
 

@@ -9,11 +9,12 @@ from unittest.mock import MagicMock, Mock
 import pytest
 from typer.testing import CliRunner, Result
 
-from raftctl.bootstrap.checks.host_facts import HostFacts, ServerFacts, UserTables
+from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import exclusive
 from raftctl.cli import member
 from raftctl.cli.main import app
 from raftctl.errors import RefusedError
+from raftctl.mysql.server_facts import ServerFacts, UserTables
 from raftctl.operations import newcomer
 from tests.support.bootstrap_builders import a_mysql_facts
 from tests.support.fake_controllers import FakeCluster, Reply

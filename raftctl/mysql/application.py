@@ -1,0 +1,28 @@
+"""The statements of the sandbox's sample application, which writes numbered rows."""
+
+from __future__ import annotations
+
+from raftctl.mysql.client import Connection
+from raftctl.secret import Secret
+
+
+def create_database(conn: Connection, database: str, *, user: str, password: Secret) -> None:
+    account = "%s@'%%' IDENTIFIED WITH caching_sha2_password BY %s REQUIRE NONE"
+    conn.execute(f"CREATE DATABASE IF NOT EXISTS `{database}`")
+    conn.execute(f"CREATE USER IF NOT EXISTS {account}", (user, password))
+    conn.execute(f"ALTER USER {account}", (user, password))
+    conn.execute(f"GRANT ALL ON `{database}`.* TO %s@'%%'", (user,))
+
+
+def create_table(conn: Connection, table: str) -> None:
+    columns = "id BIGINT AUTO_INCREMENT PRIMARY KEY, n BIGINT NOT NULL, KEY (n)"  # Group Replication needs the key
+    conn.execute(f"CREATE TABLE IF NOT EXISTS {table} ({columns}) ENGINE=InnoDB")
+
+
+def insert(conn: Connection, table: str, number: int) -> None:
+    conn.execute(f"INSERT INTO {table} (n) VALUES (%s)", (number,))  # noqa: S608
+
+
+def count_copies(conn: Connection, table: str) -> dict[int, int]:
+    rows = conn.query(f"SELECT n, COUNT(*) AS copies FROM {table} GROUP BY n")  # noqa: S608
+    return {int(row["n"]): int(row["copies"]) for row in rows}
