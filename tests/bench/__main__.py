@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import itertools
-import json
 import os
 import random
 import shutil
@@ -40,7 +39,7 @@ from raftctl.sandbox.base import AnySandbox
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import find_or_fetch
 from raftctl.sandbox.mysqld import greets
-from tests.bench import figures
+from tests.bench import figures, machine
 from tests.bench.unmanaged import DATABASE, GroupAlone, GroupTuned, Script, Unmanaged, start_unmanaged
 from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import SideClient, Stage, start_stage
@@ -479,7 +478,12 @@ def main() -> None:
     )
     parser.add_argument("--docs", action="store_true", help="write the results of this file to docs/performance.*")
     options = parser.parse_args()
-    results = json.loads(options.json.read_text()) if options.json.exists() else {}
+    results, measured_on = figures.load(options.json)
+    if options.rounds:
+        here = _machine()
+        if results and measured_on != here:
+            parser.error(f"{options.json} has samples that may be from another machine: delete it, or use --json")
+        measured_on = here
     chosen, failed = [name for name in SYSTEMS if name in (options.system or SYSTEMS)], []
     for number, life in itertools.product(range(options.rounds), lives(options.part or list(PARTS))):
         for name in chosen[number % len(chosen) :] + chosen[: number % len(chosen)]:
@@ -488,16 +492,19 @@ def main() -> None:
                 for key, samples in _measured(name, parts):
                     print(f"{name}, {key}:", *(f"{sample:.3f}" for sample in samples), flush=True)
                     results.setdefault(key, {}).setdefault(name, []).extend(samples)
-                    options.json.parent.mkdir(exist_ok=True)
-                    options.json.write_text(json.dumps(results, indent=1))
+                    figures.save(options.json, results, measured_on)
             except Exception:  # noqa: BLE001 (the samples of the other clusters still count)
                 traceback.print_exc()
                 failed.append(f"{name}: {', '.join(life)}")
-    print(figures.table(results, SYSTEMS))
+    print(figures.report(results, SYSTEMS, measured_on))
     if options.docs:
-        figures.write(results, SYSTEMS)
+        figures.write(results, SYSTEMS, measured_on)
     if failed:
         raise SystemExit("not measured completely: " + "; ".join(failed))
+
+
+def _machine() -> str:
+    return f"{machine.describe()}; MySQL {'.'.join(map(str, find_or_fetch().version))}"
 
 
 def _measured(name: str, parts: list[Callable[[System], Samples]]) -> Iterator[tuple[str, list[float]]]:

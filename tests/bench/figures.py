@@ -15,7 +15,7 @@ TITLES: Final = {
     "killed": "mysqld of the primary killed: no writes for (s)",
     "frozen": "mysqld of the primary frozen (s)",
     "host_lost": "host of the primary frozen (s)",
-    "isolated": "primary cut off from the network (s)",
+    "isolated": "network partition isolates the primary (s)",
     "switchover": "planned switchover (s)",
     "outage": "all hosts lost power: from power-on to the first write (s)",
     "outage_after_start": "the part of this after the first mysqld has started (s)",
@@ -28,7 +28,7 @@ TITLES: Final = {
     "latency_1": "mean time of a commit, 1 client (ms)",
     "latency_8": "the same, 8 clients (ms)",
     "latency_64": "the same, 64 clients (ms)",
-    "managed_1": "commits with raftctl / without, 1 client",
+    "managed_1": "commits with raftctl's processes running / paused, 1 client",
     "managed_8": "the same, 8 clients",
     "managed_64": "the same, 64 clients",
     "controller_cpu": "processor time of an idle controller (% of a core)",
@@ -44,9 +44,26 @@ PLOTTED: Final = ("killed", "frozen", "host_lost", "isolated", "switchover")
 PAGE: Final = Path("docs/performance.md")
 PLOT: Final = Path("docs/performance.svg")
 SAMPLES: Final = Path("docs/performance.json")
+MACHINE: Final = "machine"  # in a file of samples, the key of the machine that they are from
 BY_HAND: Final = "outage"  # without raftctl a person has to start the group again
 COLOURS: Final = ("#1b7837", "#7fbf7b", "#762a83", "#af8dc3", "#888888", "#bbbbbb", "#4d9221", "#a1d76a", "#b8e186")
 ROW, BAR, LEFT, WIDTH = 16, 12, 250, 860
+
+
+def load(path: Path) -> tuple[Results, str | None]:
+    """Return the samples in a file, and the machine that they are from, if the file says."""
+    results = json.loads(path.read_text()) if path.exists() else {}
+    return results, results.pop(MACHINE, None)
+
+
+def save(path: Path, results: Results, machine: str | None) -> None:
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(json.dumps(({MACHINE: machine} if machine else {}) | results, indent=1) + "\n")
+
+
+def report(results: Results, systems: Sequence[str], machine: str | None) -> str:
+    """Return the table, below the machine that it is from."""
+    return f"Machine: {machine or 'CPU, disk and kernel were not recorded'}.\n\n{table(results, systems)}"
 
 
 def table(results: Results, systems: Sequence[str]) -> str:
@@ -98,10 +115,10 @@ def plot(results: Results, systems: Sequence[str]) -> str:
     return "\n".join([head, f'<rect width="{WIDTH}" height="{y}" fill="white"/>', *parts, "</svg>", ""])
 
 
-def write(results: Results, systems: Sequence[str]) -> None:
+def write(results: Results, systems: Sequence[str], machine: str | None) -> None:
     """Replace the table in the page, and the plot and the samples beside it."""
     page = PAGE.read_text()
-    block = f"<!-- results -->\n{table(results, systems)}\n<!-- end -->"
+    block = f"<!-- results -->\n{report(results, systems, machine)}\n<!-- end -->"
     PAGE.write_text(re.sub(r"<!-- results -->.*<!-- end -->", lambda _: block, page, flags=re.DOTALL))
     PLOT.write_text(plot(results, systems))
-    SAMPLES.write_text(json.dumps(results, indent=1) + "\n")
+    save(SAMPLES, results, machine)

@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import json
 import os
-import platform
 import signal
 import statistics
 import tempfile
@@ -20,6 +19,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.bench import machine
 from tests.bench.clients import Client
 from tests.bench.systems import Etcd, Group, Member, PySyncObj, Raftctl, System, Timing
 
@@ -220,9 +220,7 @@ async def main() -> None:
     if options.json:
         options.json.write_text(json.dumps(results, indent=1))
     load = ", ".join(f"{value:.1f}" for value in os.getloadavg())
-    print(
-        f"\n{os.cpu_count()} cores, Python {platform.python_version()}, load average {load}, {options.rounds} rounds\n"
-    )
+    print(f"\n{machine.describe()}; load average {load}; {options.rounds} rounds\n")
     print(table(results))
 
 

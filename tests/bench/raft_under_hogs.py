@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 
 from raftctl.member_files.config import RaftConfig
+from tests.bench import machine
 from tests.bench.systems import Raftctl, Timing
 
 DEFAULTS = RaftConfig(listen="")
@@ -67,6 +68,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="raft-hogs-") as name:
         needless, latencies = asyncio.run(watch(Path(name), minutes=options.minutes, hogs=options.hogs))
     ms = sorted(1000 * seconds for seconds in latencies)
+    print(machine.describe())
     print(
         f"{options.minutes:g} minutes with {options.hogs} hogs, heartbeat {TIMING.heartbeat_ms} ms, election timeout "
         f"{TIMING.election_ms} ms: {len(needless)} needless elections; {len(ms)} writes, "
