@@ -232,13 +232,13 @@ def partition(
     _: Options,
     directory: Directory,
     sides: Annotated[
-        list[str], typer.Argument(metavar="A,B...", help="The members on one side of the network split, with commas.")
+        list[str], typer.Argument(metavar="A,B...", help="The members on one side of the partition, with commas.")
     ],
     one_way: Annotated[
         bool, typer.Option("--one-way", help="Drop only packets from the first side to the second.")
     ] = False,
 ) -> None:
-    """Split the network into sides that cannot reach each other.
+    """Cause a network partition: its sides cannot reach each other.
 
     Each argument lists the members of one side. All remaining members are one more side.
     Earlier partitions stay. The sandbox must use --network netns or --driver docker.
@@ -250,7 +250,7 @@ def partition(
 @app.command("heal")
 @with_options
 def heal(_: Options, directory: Directory) -> None:
-    """Repair the network, so that all members reach each other again.
+    """End all network partitions, so that all members reach each other again.
 
     Example: raftctl sandbox heal /tmp/s
     """
