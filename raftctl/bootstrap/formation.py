@@ -24,8 +24,8 @@ from raftctl.mysql import variables
 from raftctl.mysql.accounts import keep_accounts, remote_users
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
+from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import has_channels, reset_binary_logs
-from raftctl.planner.engines import rules_for
 
 _API_SECONDS: Final = 2.0
 _READ_ONLY_SECONDS: Final = 10.0
@@ -72,8 +72,8 @@ def create_replication_accounts(endpoint: Endpoint, cluster: ClusterInventory, s
     users = remote_users({host.name: "" for host in cluster.hosts if host.has_mysql})
     with log_in(endpoint) as conn:
         passwords = {user: secrets.password(user, uid) for user, uid in users.items()}
-        in_group = rules_for(cluster.engine).is_mysql_group
-        keep_accounts(conn, passwords, in_group=in_group, timeout=CALL_SECONDS)
+        privileges = profile_for(cluster.engine).replication_privileges
+        keep_accounts(conn, passwords, privileges=privileges, timeout=CALL_SECONDS)
 
 
 def accept_writes(endpoint: Endpoint) -> None:

@@ -20,7 +20,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost, join_addres
 from raftctl.member_files import config as c
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import ADMIN_USER
-from raftctl.planner.engines import rules_for
+from raftctl.mysql.profile import profile_for
 
 
 class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,20 +80,20 @@ def plan_host(
     mysql, options, restart_mysqld, new_id = found.mysql, None, False, None
     if mysql is not None and found.platform is not None:
         cluster_id, variables = credentials.secrets.cluster_id, mysql.variables
-        in_group = rules_for(cluster.engine).is_mysql_group
+        profile = profile_for(cluster.engine)
         options = option_file(
             host,
             cluster_id,
             version=mysql.version,
             variables=variables,
             addresses=found.addresses,
-            in_group=in_group,
+            engine_options=profile.options,
         )
         if is_to_be_configured(found) and mysql.group is None:
             wanted_id = server_id(cluster_id, host.name)
             has_other_id = variables.get("server_id") != str(wanted_id)
             # do not restart a server in use only for its server_id, which can change at run time
-            restart_mysqld = bool(differing(host, mysql, in_group=in_group)) or (has_other_id and not in_use(mysql))
+            restart_mysqld = bool(differing(host, mysql, profile)) or (has_other_id and not in_use(mysql))
             new_id = wanted_id if has_other_id and not restart_mysqld else None
     system = plan_system(host, reach(host), found.platform, options=options, restart_mysqld=restart_mysqld)
     return HostPlan(

@@ -38,14 +38,13 @@ from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Member, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
 from raftctl.errors import NoQuorumError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.group import GroupAccount, take_over
 from raftctl.mysql.variables import gtid_executed
-from raftctl.planner.engines import rules_for
 
 TIMEOUT_SECONDS = 120.0
 MYSQLD_START_SECONDS = 20.0
@@ -245,8 +244,7 @@ class _Bootstrap:
     def _choose(self, facts: Mapping[str, HostFacts]) -> FirstPrimary:
         servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
         servers = read_sources_last(servers, lambda name: self._executed(name, own=servers[name].own_account))
-        in_group = rules_for(self._cluster.engine).is_mysql_group
-        return choose_primary(self._cluster.hosts, servers, in_group=in_group)
+        return choose_primary(self._cluster.hosts, servers, in_group=self._cluster.engine is Engine.GROUP)
 
     def _executed(self, name: str, *, own: bool) -> GTIDSet:
         """Return a server's GTIDs. `own`: log in with raftctl's account, not the DBA's."""
@@ -324,7 +322,7 @@ class _Bootstrap:
         self._note(f"{name}: GTIDs from its installation deleted" for name in first.resets)
         self._note(f"{name}: data replaced by a copy of {first.name}'s" for name in first.seeds)
         self._note([f"cluster initialized with {first.name} as primary: {first.why}"])
-        if not rules_for(self._cluster.engine).is_mysql_group:
+        if self._cluster.engine is not Engine.GROUP:
             settings = self._cluster.settings
             meaning = durability.describe(settings, data_names(self._cluster.hosts))
             self._note([f"{meaning} (durability_policy: {settings.durability_policy})"])

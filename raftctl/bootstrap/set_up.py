@@ -21,8 +21,8 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import kept_settings, variables
 from raftctl.mysql.accounts import ADMIN_USER, create_admin
 from raftctl.mysql.fencing import allow_writes
+from raftctl.mysql.profile import profile_for
 from raftctl.mysql.server_facts import mysql_facts
-from raftctl.planner.engines import rules_for
 from raftctl.secret import Secret
 
 STOP_SECONDS: Final = 15.0
@@ -56,7 +56,7 @@ def set_up(
         progress(f"{plan.host.name}: {what}")
 
     admin = admin_endpoint(plan.host, cluster.admin, admin_password)
-    in_group = rules_for(cluster.engine).is_mysql_group
+    profile = profile_for(cluster.engine)
     if plan.restart:
         reach(plan.host).write_file(HostLayout(plan.host.directory).restart_pending, b"", mode=0o600)
     if plan.system.restart_mysqld:
@@ -71,7 +71,7 @@ def set_up(
                 if plan.reopen:  # let applications write again, even if reading the facts failed
                     allow_writes(conn)
         # the DBA's own option files override raftctl's if mysqld reads them later
-        if findings := wrong_configuration(plan.host, facts, in_group=in_group):
+        if findings := wrong_configuration(plan.host, facts, profile):
             raise RefusedError(
                 f"{plan.host.name}: after its restart, mysqld does not use raftctl's settings: "
                 + ". ".join(finding.what for finding in findings),
@@ -84,7 +84,7 @@ def set_up(
                 variables.set_server_id(conn, plan.server_id)
             if plan.admin_account:
                 step("creating raftctl's MySQL account")
-                create_admin(conn, secrets.password(ADMIN_USER), in_group=in_group)
+                create_admin(conn, secrets.password(ADMIN_USER), profile.admin_privileges)
     step("writing the controller's files")
     write_files(plan)
     if plan.start:

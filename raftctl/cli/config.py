@@ -188,9 +188,9 @@ def _state(cluster: Cluster, options: Options) -> ClusterState:
 def _group_settings(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, str]]:
     """Return each reachable member's Group Replication settings. Empty with semi-sync."""
     from raftctl.cluster.facts import MemberFacts
-    from raftctl.planner.engines import rules_for
+    from raftctl.cluster.state import Engine
 
-    if not rules_for(state.engine).is_mysql_group:
+    if state.engine is not Engine.GROUP:
         return {}
     members = {name: state.members[name] for name in state.data_members}
     answers = cluster.api.fetch_all(members, "/v1/member", options.timeout or MEMBER_SECONDS, MemberFacts)

@@ -56,14 +56,14 @@ def force_members(
     from raftctl.cli.render import result
     from raftctl.client.cluster import requester
     from raftctl.client.lookup import managed_cluster
+    from raftctl.cluster.state import Engine
     from raftctl.operations import force_members as forced
-    from raftctl.planner.engines import rules_for
     from raftctl.planner.forced import ForceReason
 
     require_a_name(to)
     cluster = managed_cluster(options)
     names = tuple(sorted({cluster.host(name).name for name in survivors}))
-    in_group = rules_for(cluster.engine).is_mysql_group
+    in_group = cluster.engine is Engine.GROUP
     plan = _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=not dry_run)
     steps = forced.describe(plan, in_group=in_group)
     if dry_run:

@@ -11,7 +11,6 @@ from raftctl.cluster.advice import advice
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Engine
 from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode, MemberRow, MySQLRow
-from raftctl.planner.engines import rules_for
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -116,7 +115,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
-    in_group = status.engine is not None and rules_for(Engine(status.engine)).is_mysql_group
+    in_group = status.engine == Engine.GROUP
     columns = (*_COLUMNS, *(_GROUP if in_group else _SEMI_SYNC), _VIA)
     if wide:
         columns += (*_WIDE, *(_WIDE_GROUP if in_group else ()))

@@ -16,7 +16,7 @@ from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import PlannedRequest
-from raftctl.cluster.state import ClusterState, Member, Phase
+from raftctl.cluster.state import ClusterState, Engine, Member, Phase
 from raftctl.consensus.types import Config, NotLeader, RaftEvent, Role
 from raftctl.controller.certificates import Certificates
 from raftctl.controller.coordination import messages
@@ -279,7 +279,7 @@ class Node:
         """Return the state that decides whether mysqld may start. Raises TimeoutError.
 
         In a MySQL group, mysqld may always start, so no majority needs to confirm the state."""
-        if rules_for(self.log.state.engine).is_mysql_group:
+        if self.log.state.engine is Engine.GROUP:
             return self.log.state
         return await self._current_state(timeout)
 

@@ -9,7 +9,6 @@ import msgspec
 from raftctl.cluster.state import Engine, Settings
 from raftctl.inventory.fields import Fields, fault, one_of
 from raftctl.inventory.model import ClusterInventory
-from raftctl.planner.engines import rules_for
 
 CHANGEABLE: Final = (
     "single_primary_mode",
@@ -51,7 +50,7 @@ CHOSEN: Final = {
 
 def group_settings(top: Fields, engine: Engine) -> dict[str, Any]:
     """Return the values in the section `group`, keyed as in `Settings`. Raises UsageError."""
-    if top.raw("group") is not None and not rules_for(engine).is_mysql_group:
+    if top.raw("group") is not None and engine is not Engine.GROUP:
         top.fault("group", "has no effect without `engine: group`", hint="set that as well, or remove this section")
     section = top.section("group")
     for name, (why, instead) in CHOSEN.items():

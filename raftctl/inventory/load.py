@@ -32,7 +32,6 @@ from raftctl.inventory.model import (
 )
 from raftctl.inventory.ssh_access import ssh_access
 from raftctl.inventory.yaml_file import parse_yaml
-from raftctl.planner.engines import rules_for
 
 ELECTION_TIMEOUT_MIN = 0.05  # seconds; with less, normal pauses of a machine look like a dead leader
 HEARTBEAT_INTERVAL_MIN = 0.005
@@ -161,7 +160,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
 
 
 def _changeable(engine: Engine) -> dict[str, str]:
-    return SETTINGS | (GROUP_SETTINGS if rules_for(engine).is_mysql_group else {})
+    return SETTINGS | (GROUP_SETTINGS if engine is Engine.GROUP else {})
 
 
 def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...]) -> None:
@@ -199,7 +198,7 @@ def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
         for host in tree.hosts_of(name)
     )
     engine = top.choice("engine", Engine.SEMI_SYNC)
-    in_group = group_settings(top, engine)
+    group = group_settings(top, engine)
     election_timeout = raft.duration("election_timeout", 1.0, low=ELECTION_TIMEOUT_MIN)
     cluster = ClusterInventory(
         name=name,
@@ -225,9 +224,9 @@ def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
             heartbeat_interval=raft.duration(
                 "heartbeat_interval", min(0.3, 0.3 * election_timeout), low=HEARTBEAT_INTERVAL_MIN
             ),
-            **in_group,
+            **group,
         ),
-        group_settings=in_group,
+        group_settings=group,
         log_batch_size=raft.integer("log_batch_size", 100, low=1, high=10_000),
         monitoring=monitoring.boolean("enabled", True),
         admin=admin,

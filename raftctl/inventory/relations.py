@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping
 
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.membership import NAME_LENGTH_MAX
+from raftctl.cluster.state import Engine
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import fault, format_duration
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, data_names, join_address
-from raftctl.planner.engines import rules_for
 
 
 def check(clusters: Mapping[str, ClusterInventory]) -> None:
@@ -70,7 +70,7 @@ def _check_durability(cluster: ClusterInventory) -> None:
         required_acks(cluster.settings, data_names(cluster.hosts))
     except UsageError as error:
         raise UsageError(f"{cluster.name} -> raftctl -> {error}", hint=error.hint) from None
-    if rules_for(cluster.engine).is_mysql_group and cluster.settings.durability != "majority":
+    if cluster.engine is Engine.GROUP and cluster.settings.durability != "majority":
         fault((cluster.name, "raftctl", "durability"), "must be majority: a MySQL group always waits for a majority")
 
 

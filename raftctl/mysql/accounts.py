@@ -44,7 +44,8 @@ ADMIN_PRIVILEGES = (
     "BACKUP_ADMIN",  # to grant it to replication accounts, which CLONE from a donor
     "CLONE_ADMIN",  # CLONE INSTANCE
 )
-# With Group Replication, the admin account needs these in addition to ADMIN_PRIVILEGES.
+REPLICATION_PRIVILEGES = ("REPLICATION SLAVE", "BACKUP_ADMIN")
+# With Group Replication, the admin account and the replication accounts need these in addition.
 GROUP_ADMIN_PRIVILEGES = (
     "GROUP_REPLICATION_ADMIN",  # START and STOP GROUP_REPLICATION; changing the primary
     "GROUP_REPLICATION_STREAM",  # to grant it to the members' accounts
@@ -90,17 +91,16 @@ def is_own(user: str) -> bool:
     return user in (ADMIN_USER, FENCER_USER, READER_USER) or user.startswith(REPLICATION_USER_PREFIX)
 
 
-def create_admin(conn: Connection, password: Secret, *, in_group: bool = False) -> None:
+def create_admin(conn: Connection, password: Secret, privileges: Collection[str] = ADMIN_PRIVILEGES) -> None:
     """Create the controller's account, or set its password and privileges.
 
-    `conn` is a DBA's connection. `in_group` adds the privileges to manage Group Replication. A new account
-    stays locked until it has all privileges. So the next bootstrap notices an interrupted call and repeats it."""
-    privileges = ", ".join(ADMIN_PRIVILEGES + (GROUP_ADMIN_PRIVILEGES if in_group else ()))
+    `conn` is a DBA's connection. A new account stays locked until it has all privileges.
+    So the next bootstrap notices an interrupted call and repeats it."""
     with unlogged_and_writable(conn):
         for host in ADMIN_HOSTS:
             account = (ADMIN_USER, host)
             _create(conn, account, password, require="NONE", options="ACCOUNT LOCK")
-            conn.execute(f"GRANT {privileges} ON *.* TO %s@%s WITH GRANT OPTION", account)
+            conn.execute(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s WITH GRANT OPTION", account)
             conn.execute("GRANT SELECT ON performance_schema.* TO %s@%s WITH GRANT OPTION", account)
             conn.execute("GRANT SELECT (user, host, account_locked) ON mysql.user TO %s@%s", account)
         for host in ADMIN_HOSTS:
@@ -108,21 +108,24 @@ def create_admin(conn: Connection, password: Secret, *, in_group: bool = False) 
 
 
 def create_remote_account(
-    conn: Connection, user: str, password: Secret, *, locked: bool = False, in_group: bool = False
+    conn: Connection,
+    user: str,
+    password: Secret,
+    *,
+    locked: bool = False,
+    privileges: Collection[str] = REPLICATION_PRIVILEGES,
 ) -> None:
     """Create an account for other hosts, or set its password and privileges.
 
     `user`: FENCER_USER, READER_USER or a `replication_user`. The account requires TLS. `locked` applies only to a new
-    account; an existing one stays locked or unlocked. `in_group` gives a replication account the additional privileges
-    that Group Replication needs."""
-    replicating = ("REPLICATION SLAVE", "BACKUP_ADMIN", *(GROUP_MEMBER_PRIVILEGES if in_group else ()))
+    account; an existing one stays locked or unlocked. `privileges` apply only to a replication account."""
     grants = {
         FENCER_USER: (f"{', '.join(FENCER_PRIVILEGES)} ON *.*",),
         READER_USER: tuple(f"SELECT ON performance_schema.{table}" for table in READER_TABLES),
     }
     with unlogged_and_writable(conn):
         _create(conn, (user, "%"), password, require="SSL", options="ACCOUNT LOCK" if locked else "")
-        for what in grants.get(user, (f"{', '.join(replicating)} ON *.*",)):
+        for what in grants.get(user, (f"{', '.join(privileges)} ON *.*",)):
             conn.execute(f"GRANT {what} TO %s@'%%'", (user,))
 
 
@@ -180,19 +183,20 @@ def keep_accounts(
     passwords: Mapping[str, Secret],
     *,
     locked: Collection[str] = (),
-    in_group: bool = False,
+    privileges: Collection[str] = REPLICATION_PRIVILEGES,
     timeout: float,
 ) -> None:
     """Create the accounts in `passwords`. Drop all other `user@'%'` accounts of raftctl.
 
     `locked` names the members whose new replication accounts start with ACCOUNT LOCK.
+    Every replication account gets `privileges`.
     `timeout` applies to each account. Raises NotVerified if a session of a dropped account does not end."""
     for user in sorted(_remote_users(conn, timeout=timeout) - passwords.keys()):
         drop_remote_account(conn, user)
         end_sessions_of(conn, user, timeout=timeout)
     locked_users = {replication_user(member) for member in locked}
     for user, password in passwords.items():
-        create_remote_account(conn, user, password, locked=user in locked_users, in_group=in_group)
+        create_remote_account(conn, user, password, locked=user in locked_users, privileges=privileges)
 
 
 def missing_accounts(conn: Connection, users: Collection[str], *, timeout: float) -> list[str]:

@@ -11,6 +11,11 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 SEMI_SYNC_TIMEOUT_MS = 4_294_967_295  # the largest that MySQL accepts: 49 days
+PLUGINS = {  # plugin name -> library file
+    "rpl_semi_sync_source": "semisync_source.so",
+    "rpl_semi_sync_replica": "semisync_replica.so",
+    "clone": "mysql_clone.so",
+}
 
 
 class Setting(NamedTuple):
@@ -26,13 +31,13 @@ def member_settings(
     report_host: str,
     report_port: int,
     admin_port: int,
-    in_group: bool = False,
+    engine_options: Iterable[Setting] = (),
 ) -> list[Setting]:
     """Return the settings with which every data member's mysqld must start.
 
     `server_id` must be unique in the cluster. Other members reach this server at `report_host` and `report_port`.
     `admin_port` is an extra port on loopback that still accepts connections when `max_connections` is reached.
-    `in_group`: the server can be a member of a MySQL group.
+    `engine_options` come from the engine's profile.
     """
     settings = [
         Setting("server_id", str(server_id), "unique in the cluster: a server skips events with its own id"),
@@ -63,9 +68,7 @@ def member_settings(
         Setting("replica_net_timeout", "5", "a replica connects again if its source is silent for 5 seconds"),
         # semi-sync
         Setting(
-            "plugin_load_add",
-            "semisync_source.so;semisync_replica.so;mysql_clone.so",
-            "loaded at every start, before the settings below are read",
+            "plugin_load_add", ";".join(PLUGINS.values()), "loaded at every start, before the settings below are read"
         ),
         Setting("rpl_semi_sync_source_enabled", "OFF", "ON only on the primary: on a replica the applier would wait"),
         Setting("rpl_semi_sync_source_wait_point", "AFTER_SYNC", "nobody reads data that may still be lost (rule R2)"),
@@ -80,11 +83,8 @@ def member_settings(
             "OFF",
             "after a start, mysqld acknowledges no writes until its controller allows that (rule R6)",
         ),
+        *engine_options,
     ]
-    if in_group:
-        why = "after a start it joins the group only when its controller says so"
-        settings.append(Setting("plugin_load_add", "group_replication.so", "Group Replication"))
-        settings.append(Setting("loose_group_replication_start_on_boot", "OFF", why))
     # The prefix `loose_` lets mysqld start with this file after an upgrade to a version without these settings.
     if version < (8, 4, 0):  # since 8.4, MySQL always uses WRITESET
         why = "replicas apply in parallel"

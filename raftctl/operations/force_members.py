@@ -28,7 +28,7 @@ from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Member
+from raftctl.cluster.state import ClusterState, Engine, Member
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -37,8 +37,8 @@ from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.client import connect
-from raftctl.mysql.group import read_view
 from raftctl.mysql.observe import observe
+from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import stop_receiving
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_again
@@ -152,9 +152,7 @@ def _ask_mysql(cluster: ClusterInventory, host: InventoryHost, probe: SurvivorPr
     if not probe.host_error:
         try:
             with connect(own_endpoint(host, secrets), connect_timeout=ASK_SECONDS, timeout=ASK_SECONDS) as conn:
-                seen = observe(conn)
-                if rules_for(cluster.engine).is_mysql_group:
-                    seen = msgspec.structs.replace(seen, group=read_view(conn))
+                seen = msgspec.structs.replace(observe(conn), group=profile_for(cluster.engine).read_group(conn))
                 return msgspec.structs.replace(probe, mysql=seen, mysql_answers=True)
         except MySQLError as failure:
             error = str(failure)
@@ -192,7 +190,7 @@ def force(
                     _hold_controller(host)
                 if host.has_mysql:
                     services_of(host).kill(Unit.MYSQLD, timeout=CALL_SECONDS)
-            if rules_for(cluster.engine).is_mysql_group:
+            if cluster.engine is Engine.GROUP:
                 _end_old_group([cluster.host(name) for name in (*plan.replicas, plan.target)])
             donor, command = _choose_donor(survivors, plan, by=by)
             progress(f"{donor.name} has the longest log: the cluster continues from this Raft log")
@@ -214,7 +212,7 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
     if refusals := judge_again(rules, cluster.members(), _ask_all(cluster, secrets), plan):
         raise _came_back("; ".join(refusal.text for refusal in refusals), refusals[0].reason)
-    if rules.is_mysql_group:
+    if cluster.engine is Engine.GROUP:
         return  # the survivors' mysqlds are killed next
     left = GTIDSet()
     # The old primary may have been back for a moment, and a replica acknowledges writes even without its controller.

@@ -28,9 +28,9 @@ from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
+from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import stop_replica
 from raftctl.mysql.server_facts import ServerFacts, user_tables
-from raftctl.planner.engines import rules_for
 
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
 
@@ -118,8 +118,7 @@ def copy_warnings(cluster: ClusterInventory, donor: str) -> list[Finding]:
     with contextlib.suppress(RaftctlError):
         host = cluster.host(donor)
         with log_in(admin_endpoint(host, cluster.admin, admin_secret(cluster.admin))) as conn:
-            in_group = rules_for(cluster.engine).is_mysql_group
-            return list(check_tables(host, user_tables(conn), in_group=in_group, is_new=False))
+            return list(check_tables(host, user_tables(conn), profile_for(cluster.engine), is_new=False))
     return []
 
 

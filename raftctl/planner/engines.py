@@ -24,7 +24,6 @@ class MysqldRules(Protocol):
     """The rules by which a controller manages its own mysqld and reports on it."""
 
     needs_lease: bool
-    is_mysql_group: bool  # the members form a MySQL group: they need its plugin and privileges
 
     def decide_local(
         self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext

@@ -20,7 +20,7 @@ from raftctl.errors import HostError, UsageError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.relations import even_number
-from raftctl.planner.engines import rules_for
+from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_S, AnySandbox, MemberHost, Target
@@ -54,7 +54,7 @@ class Sandbox(AnySandbox):
 
     def start_all(self, progress: Progress = ignore_progress) -> None:
         distribution = find_or_fetch(progress)
-        in_group = rules_for(self.layout.engine).is_mysql_group
+        options = profile_for(self.layout.engine).options
         if self._network:
             self._network.ensure()
 
@@ -63,7 +63,7 @@ class Sandbox(AnySandbox):
             if not host.is_on():
                 self._clear_the_way(host)
                 place = self.layout.place(self.directory, member)
-                command = () if member.witness else prepare(place, distribution, in_group=in_group)
+                command = () if member.witness else prepare(place, distribution, engine_options=options)
                 host.configure(self._units(member, command))
                 host.power_on(timeout=_POWER_S)
             if not member.witness:

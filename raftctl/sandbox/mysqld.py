@@ -46,7 +46,7 @@ def prepare(
     place: MySQLPlace,
     distribution: MySQLDistribution,
     *,
-    in_group: bool = False,
+    engine_options: tuple[Setting, ...] = (),
     overrides: Mapping[str, str] | None = None,
 ) -> tuple[str, ...]:
     """Prepare the files of a mysqld and return the command that runs it.
@@ -64,7 +64,7 @@ def prepare(
             report_host=place.address,
             report_port=place.port,
             admin_port=place.admin_port,
-            in_group=in_group,
+            engine_options=engine_options,
         ),
         *_place_settings(place),
         *_small_memory(distribution.version),

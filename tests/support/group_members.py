@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from raftctl.cluster.state import Engine
 from raftctl.mysql.accounts import create_admin, keep_accounts, remote_users, replication_user
 from raftctl.mysql.group import GroupAccount, GroupSettings, configure, found, join, read_view
+from raftctl.mysql.profile import profile_for
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until
 
 GROUP_NAME = "8a94f357-aab4-11f0-9a3c-02fc00000001"
 _AUTHORITIES = "group-ca.pem"  # in each data directory
-_PLUGINS = "semisync_source.so;semisync_replica.so;mysql_clone.so;group_replication.so"
+_PROFILE = profile_for(Engine.GROUP)
+_PLUGINS = ";".join(_PROFILE.plugins.values())
 
 
 def start_servers(make: MySQLFactory, *names: str) -> list[MySQLMember]:
@@ -24,8 +27,10 @@ def start_servers(make: MySQLFactory, *names: str) -> list[MySQLMember]:
     for member in members:
         (member.server.datadir / _AUTHORITIES).write_text(authorities)
         with member.root() as root:
-            create_admin(root, PASSWORD, in_group=True)
-            keep_accounts(root, dict.fromkeys(users, PASSWORD), in_group=True, timeout=DEADLINE_S)
+            create_admin(root, PASSWORD, _PROFILE.admin_privileges)
+            keep_accounts(
+                root, dict.fromkeys(users, PASSWORD), privileges=_PROFILE.replication_privileges, timeout=DEADLINE_S
+            )
     return members
 
 

@@ -19,7 +19,7 @@ MAY_IMPORT = {
     "planner": {"planner", "cluster"},
     "mysql": {"mysql", "cluster", "durable_file", "untrusted_files"},
     "hosts": {"hosts", "inventory", "durable_file", "cluster"},
-    "inventory": {"inventory", "planner", "cluster"},
+    "inventory": {"inventory", "cluster"},
     "tls": set(),
     "listener": set(),
     "durable_file": set(),

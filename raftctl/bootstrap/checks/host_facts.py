@@ -24,11 +24,10 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets, parse_config, parse_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.accounts import ADMIN_PRIVILEGES, GROUP_ADMIN_PRIVILEGES
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.profile import profile_for
 from raftctl.mysql.server_facts import ServerFacts, missing_privileges, mysql_facts
-from raftctl.planner.engines import rules_for
 from raftctl.secret import Secret
 
 GATHER_SECONDS = 120.0
@@ -95,7 +94,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
     _read_services(host, found)
     _read_config(host, machine, found)
     if host.has_mysql:
-        needed = ADMIN_PRIVILEGES + (GROUP_ADMIN_PRIVILEGES if rules_for(cluster.engine).is_mysql_group else ())
+        needed = profile_for(cluster.engine).admin_privileges
         own, admin = own_endpoint(host, secrets), admin_endpoint(host, cluster.admin, admin_password)
         _read_mysql(found, own=own, needed=needed, admin=admin)
     bound = found.mysql.variables.get("bind_address", "*") if found.mysql is not None else "*"

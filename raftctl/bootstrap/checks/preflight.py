@@ -15,14 +15,15 @@ from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
 from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
 from raftctl.cluster.issues import CERTIFICATE_WARNING_DAYS
+from raftctl.cluster.state import Engine
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.relations import even_number
 from raftctl.member_files.config import Secrets
-from raftctl.mysql.server_config import Setting, member_settings
+from raftctl.mysql.profile import EngineProfile, profile_for
+from raftctl.mysql.server_config import PLUGINS, Setting, member_settings
 from raftctl.mysql.server_facts import ServerFacts, UserTables
 from raftctl.mysql.version import ServerVersion
-from raftctl.planner.engines import rules_for
 
 # The settings of `member_settings` that safe replication needs: a server that differs is refused.
 REQUIRED_SETTINGS = (
@@ -54,13 +55,6 @@ NOT_IN_A_GROUP = (
     "sync_relay_log",
 )
 ADVISED_SETTINGS = ("replica_net_timeout",)
-REQUIRED_PLUGINS = {  # plugin name -> library file
-    "rpl_semi_sync_source": "semisync_source.so",
-    "rpl_semi_sync_replica": "semisync_replica.so",
-    "clone": "mysql_clone.so",
-}
-GROUP_PLUGINS = {"group_replication": "group_replication.so"}
-MINIMUM_IN_A_GROUP = ServerVersion(8, 0, 27)
 FORMER_PLUGINS = frozenset({"rpl_semi_sync_master", "rpl_semi_sync_slave"})
 
 _SETTING_FIX = "correct the setting in the option file, then restart mysqld"
@@ -71,9 +65,9 @@ _SWITCHES = frozenset({"ON", "OFF"})
 def check_cluster(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets) -> list[Finding]:
     """Run all checks on the hosts of a cluster and return the findings."""
     findings: list[Finding] = []
-    in_group = rules_for(cluster.engine).is_mysql_group
+    profile = profile_for(cluster.engine)
     for host in cluster.hosts:
-        findings += _host(host, facts[host.name], secrets, in_group=in_group)
+        findings += _host(host, facts[host.name], secrets, profile)
     findings += check_hosts({host.name: facts[host.name] for host in cluster.hosts})
     if even := even_number(len(cluster.hosts)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
@@ -81,7 +75,7 @@ def check_cluster(cluster: ClusterInventory, facts: Mapping[str, HostFacts], sec
     servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
     findings += _unique(servers, "server_uuid", "delete auto.cnf in this host's data directory and restart mysqld")
     findings += _compatible(servers)
-    if in_group:
+    if cluster.engine is Engine.GROUP:
         findings += _existing_group(cluster, facts, servers)
     configured = {name: mysql for name, mysql in servers.items() if not is_to_be_configured(facts[name])}
     findings += _unique(configured, "server_id", _SETTING_FIX)
@@ -115,12 +109,12 @@ def is_to_be_configured(found: HostFacts) -> bool:
     return found.platform is not None and found.config is None
 
 
-def wrong_configuration(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> list[Finding]:
+def wrong_configuration(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> list[Finding]:
     """Return what is wrong with the configuration of a mysqld."""
-    return failures([*_settings(host, mysql), *_plugins(host, mysql, in_group=in_group), *_network(host, mysql)])
+    return failures([*_settings(host, mysql), *_plugins(host, mysql, profile), *_network(host, mysql)])
 
 
-def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, in_group: bool) -> Iterator[Finding]:
+def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, profile: EngineProfile) -> Iterator[Finding]:
     if found.error:
         yield failure(host.name, "host", found.error, found.hint)
         return
@@ -138,9 +132,9 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, in_group: 
         yield failure(host.name, "mysql", *_explain_login(host, found))
         return
     yield passed(host.name, "mysql", f"answers at {host.mysql_socket}")
-    yield from _version(host, found.mysql, in_group=in_group)
+    yield from _version(host, found.mysql, profile)
     if is_to_be_configured(found):
-        yield _new_settings(host, found.mysql, in_group=in_group)
+        yield _new_settings(host, found.mysql, profile)
         if found.mysql.group is not None:  # a running MySQL group is adopted without restarting mysqld
             yield from _network(host, found.mysql)
         else:
@@ -152,15 +146,15 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, in_group: 
             values = ", ".join(f"{name} {found.mysql.variables.get(name, '?')}" for name in shown)
             yield passed(host.name, "settings", f"correct ({values} ...)")
         yield from findings
-        yield from _plugins(host, found.mysql, in_group=in_group)
+        yield from _plugins(host, found.mysql, profile)
         yield from _network(host, found.mysql)
     yield from _former_plugins(host, found.mysql)
     yield from _login(host, found.mysql)
     yield from _data(host, found.mysql)
     if found.mysql.tables is not None:
         is_new = found.config is None and found.mysql.group is None
-        yield from check_tables(host, found.mysql.tables, in_group=in_group, is_new=is_new)
-    if found.mysql.group is not None and not in_group:
+        yield from check_tables(host, found.mysql.tables, profile, is_new=is_new)
+    if found.mysql.group is not None and profile.engine is not Engine.GROUP:
         fix = "set `engine: group` in the inventory, or run STOP GROUP_REPLICATION"
         yield failure(host.name, "data", "mysqld is a member of a MySQL group", fix)
 
@@ -218,23 +212,23 @@ def _explain_login(host: InventoryHost, found: HostFacts) -> tuple[str, str]:
     return found.mysql_error, fix
 
 
-def _version(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> Iterator[Finding]:
+def _version(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> Iterator[Finding]:
     try:
         version = ServerVersion.parse(mysql.version)
     except MySQLError as error:
         yield failure(host.name, "version", str(error), error.hint)
         return
-    if in_group and version < MINIMUM_IN_A_GROUP:
-        what = f"MySQL {mysql.version} is too old for `engine: group`"
-        fix = f"upgrade to {MINIMUM_IN_A_GROUP} or later, which has group_replication_communication_stack"
+    if version < profile.minimum_version:
+        what = f"MySQL {mysql.version} is too old for `engine: {profile.engine}`"
+        fix = f"upgrade to {profile.minimum_version} or later, which has {profile.minimum_version_has}"
         yield failure(host.name, "version", what, fix)
     else:
         yield passed(host.name, "version", f"MySQL {mysql.version}")
 
 
-def _new_settings(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> Finding:
+def _new_settings(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> Finding:
     """Say which settings bootstrap will change. To apply them, it restarts mysqld."""
-    wrong = differing(host, mysql, in_group=in_group)
+    wrong = differing(host, mysql, profile)
     if not wrong:
         return passed(host.name, "settings", "correct, no restart is needed")
     what = f"bootstrap sets {', '.join(wrong)} and restarts mysqld"
@@ -244,7 +238,7 @@ def _new_settings(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) ->
     return warning(host.name, "settings", what, fix)
 
 
-def differing(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> list[str]:
+def differing(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> list[str]:
     """Return the settings that need a restart of mysqld, each as `name = value`.
 
     Empty if the server already runs Group Replication: bootstrap does not restart such a server."""
@@ -252,9 +246,8 @@ def differing(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> lis
         return []
     wrong = _wrong_settings(_as_after_a_start(mysql))
     found = [f"{setting.name} = {setting.value}" for setting in wrong if setting.name in REQUIRED_SETTINGS]
-    if list(_plugins(host, mysql, in_group=in_group)):
-        files = (REQUIRED_PLUGINS | (GROUP_PLUGINS if in_group else {})).values()
-        found.append(f"plugin_load_add = '{';'.join(files)}'")
+    if list(_plugins(host, mysql, profile)):
+        found.append(f"plugin_load_add = '{';'.join(profile.plugins.values())}'")
     if failures(list(_network(host, mysql))):
         found.append("its network settings")
     if in_use(mysql) and not mysql.variables.get("admin_address"):
@@ -308,9 +301,9 @@ def _same(name: str, actual: str, expected: str) -> bool:
     return actual.upper() == expected.upper()
 
 
-def _plugins(host: InventoryHost, mysql: ServerFacts, *, in_group: bool) -> Iterator[Finding]:
+def _plugins(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> Iterator[Finding]:
     # Members of an adopted group load the semi-sync plugins only at their next start, and work without them.
-    required = ({} if mysql.group is not None else REQUIRED_PLUGINS) | (GROUP_PLUGINS if in_group else {})
+    required = {name: file for name, file in profile.plugins.items() if mysql.group is None or name not in PLUGINS}
     missing = [plugin for plugin in required if plugin not in mysql.plugins]
     if missing:
         fix = f"set plugin_load_add = '{';'.join(required.values())}' in the option file, then restart mysqld"
@@ -383,15 +376,16 @@ def _data(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
             yield failure(host.name, "data", what, fix)
 
 
-def check_tables(host: InventoryHost, tables: UserTables, *, in_group: bool, is_new: bool) -> Iterator[Finding]:
-    """Report non-InnoDB tables. If `in_group`, also report tables without a primary key."""
-    report = failure if in_group and is_new else warning
+def check_tables(host: InventoryHost, tables: UserTables, profile: EngineProfile, *, is_new: bool) -> Iterator[Finding]:
+    """Report non-InnoDB tables. Also report tables without a primary key, if the engine needs one."""
+    is_strict = profile.refuses_unsafe_tables
+    report = failure if is_strict and is_new else warning
     refused = "a MySQL group refuses to write to them"
     if tables.not_innodb:
-        why = refused if in_group else "a crash can damage them, and CLONE does not copy their rows"
+        why = refused if is_strict else "a crash can damage them, and CLONE does not copy their rows"
         what = f"tables that do not use InnoDB: {', '.join(tables.not_innodb)}; {why}"
         yield report(host.name, "data", what, "ALTER TABLE ... ENGINE=InnoDB")
-    if in_group and tables.without_key:
+    if is_strict and tables.without_key:
         what = f"tables without a primary key: {', '.join(tables.without_key)}; {refused}"
         yield report(host.name, "data", what, "ALTER TABLE ... ADD PRIMARY KEY ...")
     elif not tables.not_innodb:

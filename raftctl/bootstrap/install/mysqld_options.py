@@ -9,7 +9,7 @@ from typing import Final
 from raftctl.bootstrap.checks.own_address import is_loopback_only
 from raftctl.errors import HostError
 from raftctl.inventory.model import InventoryHost
-from raftctl.mysql.server_config import member_settings, render
+from raftctl.mysql.server_config import Setting, member_settings, render
 from raftctl.mysql.version import ServerVersion
 
 FILE_NAME: Final = "zz-raftctl.cnf"  # mysqld reads the files of a directory in alphabetical order; the last value wins
@@ -24,7 +24,7 @@ def option_file(
     version: str,
     variables: Mapping[str, str],
     addresses: Collection[str] = (),
-    in_group: bool = False,
+    engine_options: Collection[Setting] = (),
 ) -> bytes:
     """Build mysqld's option file from the running server's `version` and `variables`.
 
@@ -36,7 +36,7 @@ def option_file(
         report_host=host.address,
         report_port=host.mysql_port,
         admin_port=int(variables.get("admin_port", "33062")),
-        in_group=in_group,
+        engine_options=engine_options,
     )
     return (_HEADER + render(settings, _kept(host, variables, addresses))).encode()
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Member, MemberRole
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles
@@ -18,16 +18,16 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
-from raftctl.mysql import accounts, blockers, clone, fencing, group, kept_settings, replication, semisync, variables
+from raftctl.mysql import accounts, blockers, clone, fencing, kept_settings, replication, semisync, variables
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import AfterClone
 from raftctl.mysql.errors import NotVerified, StatementTimeout
 from raftctl.mysql.observe import observe
+from raftctl.mysql.profile import EngineProfile, profile_for
 from raftctl.mysql.replication import Source
 from raftctl.mysql.saved import Saved, save_transactions, saved_in
 from raftctl.mysql.sessions import end_own_sessions
 from raftctl.planner import actions as do
-from raftctl.planner.engines import rules_for
 from raftctl.planner.proofs import Answer
 from raftctl.secret import Secret
 
@@ -127,11 +127,8 @@ class ActionExecutor:
                 return tuple(accounts.missing_accounts(conn, users, timeout=ACCOUNTS_SECONDS))
             case do.DisableOfflineMode():
                 fencing.set_online(conn)
-            case do.EnableWrites() if rules_for(self._context.log.state.engine).is_mysql_group:
-                group.enable_writes(conn, timeout=seconds)
             case do.EnableWrites(acks):
-                semisync.require_acks(conn, acks, timeout=seconds)
-                fencing.allow_writes(conn)
+                self._profile.enable_writes(conn, acks, seconds)
             case do.GroupAction():
                 self._group.carry_out(conn, action)
                 if isinstance(action, (do.FoundGroup, do.JoinGroup, do.UseGroupAccount)):
@@ -140,11 +137,14 @@ class ActionExecutor:
                 raise AssertionError(f"this class does not handle {action}")
         return None
 
+    @property
+    def _profile(self) -> EngineProfile:
+        return profile_for(self._context.log.state.engine)
+
     def _open(self) -> Connection:
         if self._conn is None or self._conn.has_hung_up():
             self._conn = connect(self._context.endpoint, connect_timeout=CONNECT_SECONDS, timeout=STATEMENT_SECONDS)
-            if rules_for(self._context.log.state.engine).is_mysql_group:
-                group.never_wait(self._conn)
+            self._profile.prepare_session(self._conn)
         return self._conn
 
     def _kill(self, epoch: int) -> None:
@@ -180,8 +180,8 @@ class ActionExecutor:
         if self._accounts.is_known(*made) and accounts.are(conn, users, timeout=ACCOUNTS_SECONDS):
             return  # setting a password again would wait for backups, and delete the second password during a rotation
         self._accounts.forget()
-        in_group = rules_for(self._context.log.state.engine).is_mysql_group
-        accounts.keep_accounts(conn, passwords, locked=action.locked, in_group=in_group, timeout=STATEMENT_SECONDS)
+        privileges = self._profile.replication_privileges
+        accounts.keep_accounts(conn, passwords, locked=action.locked, privileges=privileges, timeout=STATEMENT_SECONDS)
         self._accounts.remember(*made)
 
     # --- rebuild ---------------------------------------------------------------------------------------
@@ -191,8 +191,8 @@ class ActionExecutor:
 
         In Group Replication, received but unapplied transactions count too: they might be acknowledged writes."""
         conn = self._open()
-        in_group = rules_for(self._context.log.state.engine).is_mysql_group
-        return observe(conn).holds | (group.read_view(conn).gtid_received if in_group else GTIDSet())
+        holds, view = observe(conn).holds, self._profile.read_group(conn)
+        return holds if view is None else holds | view.gtid_received
 
     def saved(self) -> GTIDSet:
         """Return the GTIDs of the transactions that have a copy in the directory `saved-transactions`."""
@@ -221,7 +221,7 @@ class ActionExecutor:
             new_uuid.unlink(missing_ok=True)
             # Keep the rebuild mark after NotVerified: mysqld is killed, and the mark keeps its applier off. Also keep
             # it in a MySQL group: after an outage, the other members must not wait for data that will be replaced.
-            in_group = rules_for(self._context.log.state.engine).is_mysql_group
+            in_group = self._profile.engine is Engine.GROUP
             if was_complete and not in_group and not isinstance(error, NotVerified):
                 with contextlib.suppress(MySQLError):  # if in doubt, the data count as incomplete
                     if clone.was_refused(conn):
@@ -238,7 +238,7 @@ class ActionExecutor:
         Exception: if the right CA file for `source` is not known yet, return True, so that the caller changes nothing.
         Thread-safe. Does no I/O."""
         me, authority = self._context.members().get(self._context.me), self._authorities.name_for(source)
-        if me is not None and me.role is MemberRole.DATA and rules_for(self._context.log.state.engine).is_mysql_group:
+        if me is not None and me.role is MemberRole.DATA and self._profile.engine is Engine.GROUP:
             authority = _GROUP
         return me is None or authority is None or self._login.is_known(self._own_password(me).reveal(), authority)
 

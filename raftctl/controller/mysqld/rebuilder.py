@@ -15,7 +15,7 @@ from typing import Final
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import KILL_SECONDS
 from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
@@ -26,7 +26,6 @@ from raftctl.mysql.binlog import BinlogError
 from raftctl.mysql.clone import CloneProgress
 from raftctl.mysql.errors import NotVerified
 from raftctl.planner import actions as do
-from raftctl.planner.engines import rules_for
 from raftctl.planner.memory import ProbeResult
 
 logger = logging.getLogger(__name__)
@@ -152,7 +151,7 @@ class Rebuilder:
 
     def _is_awaited(self, state: ClusterState) -> bool:
         """Whether the MySQL group is down, and needs this member's GTIDs to start again."""
-        is_lost = rules_for(state.engine).is_mysql_group and state.phase is Phase.FAILOVER
+        is_lost = state.engine is Engine.GROUP and state.phase is Phase.FAILOVER
         return is_lost and self.context.me in needed_reporters(state)
 
     async def end_mysqld(self) -> None:

@@ -18,7 +18,7 @@ from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Phase, ServerCertificate
+from raftctl.cluster.state import ClusterState, Engine, Phase, ServerCertificate
 from raftctl.controller.fencing import FencingEscalation
 from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
@@ -83,7 +83,7 @@ class MysqldReconciler:
         self._observer = Observer(
             endpoint=context.endpoint,
             patience=lambda: log.state.settings.silence_deadline,
-            with_group=lambda: self._rules.is_mysql_group,
+            with_group=lambda: log.state.engine is Engine.GROUP,
             clock=context.clock,
         )
         self._holdings_lock = asyncio.Lock()
@@ -161,7 +161,7 @@ class MysqldReconciler:
         """Whether replication, if there is any, uses the current password."""
         channel = self._last.observation.channel if self._last.observation is not None else None
         source = self._log.state.source_of(self._context.me)
-        if channel is None and not self._rules.is_mysql_group:
+        if channel is None and self._log.state.engine is not Engine.GROUP:
             return source == self._context.me
         return self._executor.login_in_use(source)
 
@@ -181,7 +181,7 @@ class MysqldReconciler:
             raise MySQLError("mysqld is not the primary of a group that can commit")
         if for_clone and not seen.gtid_received <= seen.gtid_executed:
             raise MySQLError("mysqld must first apply the transactions that it has received")
-        if self._rules.is_mysql_group:
+        if self._log.state.engine is Engine.GROUP:
             self._require_open_for(member, seen)
             await asyncio.to_thread(prove_commit, self._context.endpoint, timeout=COMMIT_SECONDS)
         return held

@@ -19,7 +19,7 @@ from typing import Final
 from raftctl import tls
 from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
@@ -31,7 +31,6 @@ from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.observe import observe
-from raftctl.planner.engines import rules_for
 
 CALL_SECONDS: Final = 2.0
 POLL_SECONDS: Final = 0.1
@@ -125,7 +124,7 @@ class _PlannedStop:
 
         MySQL 9.7.4 can hang for minutes if replication starts during the shutdown.
         Also True if there is nothing to wait for: mysqld is down, or uses Group Replication."""
-        if rules_for(self._config.engine).is_mysql_group:
+        if self._config.engine is Engine.GROUP:
             return True
         try:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
@@ -158,7 +157,7 @@ class _PlannedStop:
         # Stay during a change of primary, and as the only member of the sync set. Otherwise MySQL could elect a member
         # that has just joined and is not in the sync set yet. raftctl would not notice a loss of that member's writes.
         alone = state is not None and (state.phase is not Phase.STEADY or len(state.sync_set) < 2)
-        if alone or not rules_for(self._config.engine).is_mysql_group:
+        if alone or self._config.engine is not Engine.GROUP:
             return False
         try:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:

@@ -13,4 +13,3 @@ from raftctl.planner.group.requests import (
 )
 
 needs_lease = False  # the group itself stops a primary that lost the majority
-is_mysql_group = True

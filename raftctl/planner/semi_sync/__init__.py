@@ -15,4 +15,3 @@ from raftctl.planner.semi_sync.pre_start import decide_start
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover, steps_of_change
 
 needs_lease = True  # a primary without a lease is fenced (rule R7)
-is_mysql_group = False

@@ -7,7 +7,7 @@ import pytest
 
 from raftctl.bootstrap.checks.finding import Finding, Severity
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.preflight import REQUIRED_PLUGINS, check_cluster
+from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.existing_group import GroupRefusal, find_group, kept_priorities, kept_settings
 from raftctl.bootstrap.primary import choose_primary
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
@@ -16,6 +16,7 @@ from raftctl.cluster.state import Engine, Settings
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
+from raftctl.mysql.server_config import PLUGINS
 from raftctl.mysql.server_facts import ServerFacts, UserTables
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts
@@ -142,7 +143,7 @@ def test_of_a_stopped_group_the_member_that_received_everything_founds_it_again(
 
 def complaints(*found: ServerFacts, engine: Engine = Engine.GROUP) -> dict[tuple[str, str], Finding]:
     cluster = msgspec.structs.replace(CLUSTER, engine=engine)
-    plugins = frozenset({*REQUIRED_PLUGINS, "group_replication"})
+    plugins = frozenset({*PLUGINS, "group_replication"})
     facts = {
         name: HostFacts(name=name, mysql=msgspec.structs.replace(one, plugins=plugins))
         for name, one in servers(*found).items()

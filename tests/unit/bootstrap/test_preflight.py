@@ -11,7 +11,6 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import (
     ADVISED_SETTINGS,
-    REQUIRED_PLUGINS,
     REQUIRED_SETTINGS,
     check_cluster,
     wrong_configuration,
@@ -21,7 +20,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
-from raftctl.mysql.server_config import member_settings
+from raftctl.mysql.profile import profile_for
+from raftctl.mysql.server_config import PLUGINS, member_settings
 from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts, configuration
@@ -67,7 +67,7 @@ def test_a_mysql_group_needs_its_plugin() -> None:
 
 def test_a_mysql_group_needs_a_communication_stack_that_accounts_can_lock() -> None:
     cluster = msgspec.structs.replace(CLUSTER, engine=Engine.GROUP, hosts=CLUSTER.hosts[:1])
-    plugins = frozenset({*REQUIRED_PLUGINS, "group_replication"})
+    plugins = frozenset({*PLUGINS, "group_replication"})
     for version, fails in (("8.0.26", True), ("8.0.27", False)):
         facts = {"db1": HostFacts(name="db1", mysql=a_mysql_facts(1, version=version, plugins=plugins))}
         found = failures(check_cluster(cluster, facts, SECRETS))
@@ -106,7 +106,7 @@ def test_good_hosts_pass_every_check() -> None:
             "rpl_semi_sync_source, rpl_semi_sync_replica",
         ),
         (
-            {"mysql": a_mysql_facts(2, plugins=frozenset({*REQUIRED_PLUGINS, "rpl_semi_sync_slave"}))},
+            {"mysql": a_mysql_facts(2, plugins=frozenset({*PLUGINS, "rpl_semi_sync_slave"}))},
             "plugins",
             "rpl_semi_sync_slave: the old semi-sync plugins",
         ),
@@ -269,5 +269,5 @@ def test_an_interrupted_adoption_can_go_on_with_its_writable_server() -> None:
         server, variables=server.variables | {"read_only": "OFF", "super_read_only": "OFF"}
     )
     assert not failures(findings(mysql=server, platform=PLATFORM, config=own))
-    (wrong,) = wrong_configuration(CLUSTER.hosts[1], server, in_group=False)
+    (wrong,) = wrong_configuration(CLUSTER.hosts[1], server, profile_for(CLUSTER.engine))
     assert wrong.what.startswith("super_read_only is OFF"), "directly after a restart, it must be read-only"
