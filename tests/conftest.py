@@ -1,16 +1,17 @@
-"""Fixtures for every test: real MySQL servers."""
+"""Real MySQL servers for every test, one cluster at a time, and the logs of a failed one."""
 
 from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import settings
 
 from raftctl.sandbox import cluster, network
 from raftctl.sandbox.distribution import MySQLDistribution
+from tests.support import cluster_logs
 from tests.support.mysqld import MySQLFactory, mysql_distribution, mysqld_maker
 
 settings.register_profile("untimed", deadline=None)  # a busy machine is no reason to fail
@@ -23,6 +24,59 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER"):
 
 # Each start of 16 applier threads fills 130 MB of queues, and tests write little.
 cluster.prepare = functools.partial(cluster.prepare, overrides={"replica_parallel_workers": "4"})
+
+FAST_DIRECTORIES = {"unit", "scenarios", "simulation", "compatibility"}
+CORE_FILES = {"test_migrate_sandbox.py", "test_migration.py"}  # they run earlier releases
+_FAILED = pytest.StashKey[bool]()
+_cluster_fixtures: dict[pytest.FixtureDef[object], pytest.FixtureRequest] = {}
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m and pytest-xdist read the marks
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark the fast tests. Keep the others of a file on one worker, because they may share a cluster."""
+    for item in items:
+        directory = item.nodeid.removeprefix("tests/").partition("/")[0]
+        if item.path.name in CORE_FILES and directory in ("compatibility", "containers"):
+            item.add_marker("core")
+        if directory in FAST_DIRECTORIES and not item.get_closest_marker("core"):
+            item.add_marker("fast")
+        else:
+            shares_hosts = "adopted" in getattr(item, "fixturenames", ())
+            item.add_marker(pytest.mark.xdist_group("hosts" if shares_hosts else item.path.stem.removeprefix("test_")))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    cluster_logs.add_logs(report)
+    if report.failed:
+        item.stash[_FAILED] = True
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
+) -> Generator[None, object, object]:
+    """Note which fixtures start a cluster."""
+    before = cluster_logs.running_clusters()
+    value = yield
+    if cluster_logs.running_clusters() > before:
+        _cluster_fixtures[fixturedef] = request
+    return value
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
+    """Remove a shared cluster unless the next test uses it: then two workers never run more than two clusters.
+
+    Remove it after a failure, too: hosts may be off, or data in need of a person."""
+    try:
+        return (yield)
+    finally:
+        needed = () if _FAILED in item.stash else getattr(nextitem, "fixturenames", ())
+        for definition in [one for one in _cluster_fixtures if one.argname not in needed]:
+            definition.finish(_cluster_fixtures.pop(definition))  # type: ignore[arg-type]
 
 
 @pytest.fixture(scope="session")

@@ -14,8 +14,8 @@ DATA_BYTES = 32 << 20
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the tests on the shared hosts last. These hosts stay up to the end, and would slow down all others."""
-    items.sort(key=lambda item: "adopted" in getattr(item, "fixturenames", ()))
+    """Run the tests on the shared hosts in a row, and first: they take longest."""
+    items.sort(key=lambda item: "adopted" not in getattr(item, "fixturenames", ()))
 
 
 @pytest.fixture(scope="session")

@@ -19,17 +19,20 @@ def primary_of(stage: Stage) -> str:
     return primary
 
 
+@pytest.mark.core
 def test_status_through_ssh_alone(hosts: ContainerHosts, orders: Stage) -> None:
     status = json.loads(hosts.raftctl("--via", "ssh", "status", "-o", "json"))
     assert {member["via"] for member in status["members"]} == {"ssh"}
 
 
+@pytest.mark.core
 def test_status_on_a_database_host_needs_no_inventory(hosts: ContainerHosts, orders: Stage) -> None:
     """The environment is cron's."""
     status = json.loads(hosts.sh("db2", "cd / && env -i PATH=/usr/bin:/bin raftctl status -o json --timeout 30s"))
     assert (status["cluster"], status["health"], len(status["members"])) == ("orders", "ok", 3)
 
 
+@pytest.mark.core
 def test_a_stop_of_mysqld_by_systemctl_acknowledges_nothing_falsely(hosts: ContainerHosts, orders: Stage) -> None:
     old = primary_of(orders)
     with orders.writing() as writer:

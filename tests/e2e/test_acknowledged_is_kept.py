@@ -17,7 +17,7 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.dba import dba_of
 from tests.support.locks import appliers_held, writes_held
-from tests.support.stage import Stage, start_stage
+from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 @pytest.fixture(scope="module")
 def stage(distribution: MySQLDistribution) -> Iterator[Stage]:
     """A cluster for this module: the last test deletes a member's data."""
-    with start_stage() as made:
+    with start_stage(settings=CALM) as made:
         yield made
 
 
@@ -110,11 +110,12 @@ def test_another_target_is_chosen_when_it_has_applied(stage: Stage) -> None:
             # Whatever only `first` had received could only come from it: nobody else could take over then.
             with writes_held(stage, primary):
                 wait_until(lambda: stage.executed(second) == stage.executed(primary), what=f"{second} to have all")
-                stage.sandbox.kill(primary, Target.MYSQLD)
+                stage.sandbox.kill(primary, Target.MYSQLD, restart=False)  # back in time, it could go on
             status = stage.wait(lambda s: s.primary == second and s.phase == "steady", f"{second} takes over")
             assert status.primary == second
             opened = [e.member for e in stage.history() if e.kind == "opened" and e.epoch > before.epoch]
             assert first not in opened, "it had not applied all that it received"
+        stage.sandbox.start(primary, Target.MYSQLD)
         assert writer.wait_for(20, 60)
         stage.wait_healthy()
     stage.verify(writer)

@@ -15,6 +15,8 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
+SETTINGS = ()  # the default timeouts: detection is the subject here
+
 
 def test_a_silent_controller_beside_a_living_mysqld_is_waited_for(stage: Stage) -> None:
     """The replicas still hear the mysqld, so no failover starts before the lease ends.

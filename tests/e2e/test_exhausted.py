@@ -32,6 +32,8 @@ NO_SPACE = os.strerror(errno.ENOSPC)
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
+SETTINGS = ()  # the default timeouts: detection is the subject here
+
 
 @contextlib.contextmanager
 def used_up(stage: Stage, member: str, limit: int) -> Iterator[list[Connection]]:

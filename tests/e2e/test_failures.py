@@ -21,17 +21,20 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 KILLS = int(os.environ.get("RAFTCTL_KILLS", "2"))
 
 
+@pytest.mark.core
 def test_killed_mysqld_again_and_again(stage: Stage) -> None:
     with stage.writing() as writer:
         for _ in range(KILLS):
             old = stage.healthy_primary()
-            stage.sandbox.kill(old, Target.MYSQLD)
+            stage.sandbox.kill(old, Target.MYSQLD, restart=False)  # back in time, it could go on
             stage.wait_new_primary(old)
+            stage.sandbox.start(old, Target.MYSQLD)
             assert writer.wait_for(20, 60), stage.story()
     stage.verify(writer)
     wait_until(lambda: "first-write" in [e.kind for e in stage.history()], what="the history has the outage's end")
 
 
+@pytest.mark.core
 def test_killed_host(stage: Stage) -> None:
     old = stage.healthy_primary()
     with stage.writing() as writer:
@@ -54,6 +57,7 @@ def test_frozen_host(stage: Stage) -> None:
     stage.verify(writer)
 
 
+@pytest.mark.core
 def test_frozen_mysqld(stage: Stage) -> None:
     old = stage.healthy_primary()
     with stage.writing() as writer:
@@ -64,6 +68,7 @@ def test_frozen_mysqld(stage: Stage) -> None:
     stage.verify(writer)
 
 
+@pytest.mark.core
 def test_isolated_primary_acknowledges_nothing_beside_the_new_one(stage: Stage) -> None:
     old = stage.healthy_primary()
     with connect_soon(stage) as conn:
@@ -110,6 +115,7 @@ def test_leaders_controller_killed_beside_the_primary(stage: Stage) -> None:
     assert stage.verify(writer).acknowledged > 70
 
 
+@pytest.mark.core
 def test_everything_killed_at_once(stage: Stage) -> None:
     stage.wait_healthy()
     names = stage.sandbox.layout.names

@@ -18,7 +18,7 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.errant import create_user, write_errant
 from tests.support.group_page import fault
-from tests.support.stage import Stage, start_stage
+from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def stage(distribution: MySQLDistribution) -> Iterator[Stage]:
-    with start_stage(settings=("engine=group",)) as made:
+    with start_stage(settings=("engine=group", *CALM)) as made:
         yield made
 
 

@@ -26,7 +26,7 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
-from tests.support.stage import Stage, reopened, start_stage
+from tests.support.stage import CALM, Stage, reopened, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
@@ -37,7 +37,7 @@ CLUSTER = "sandbox"
 
 @pytest.fixture(scope="module")
 def started(distribution: MySQLDistribution) -> Iterator[Stage]:
-    with start_stage(namespaces=False) as made:
+    with start_stage(namespaces=False, settings=CALM) as made:
         yield made
 
 

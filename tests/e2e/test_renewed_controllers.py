@@ -29,6 +29,8 @@ from tests.support.waiting import at_once, wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
+SETTINGS = ("raft.election_timeout=4s",)  # restarting a controller must not take longer than a lease
+
 
 def rotate(stage: Stage, *arguments: str) -> None:
     done = stage.raftctl("rotate", *arguments, "--yes", timeout=180.0)
@@ -55,8 +57,7 @@ def refusals(stage: Stage, credentials: Path) -> set[str]:
     return {answer if isinstance(answer, str) else "" for answer in answers.values()}
 
 
-def test_certificates_and_their_authority_under_load(calm_stage: Stage, tmp_path: Path) -> None:
-    stage = calm_stage
+def test_certificates_and_their_authority_under_load(stage: Stage, tmp_path: Path) -> None:
     before = stage.wait_healthy()
     failed, directory = failovers(stage), stage.cluster.inventory.credentials
     with stage.writing(patience=30.0) as writer:
@@ -80,8 +81,8 @@ def test_certificates_and_their_authority_under_load(calm_stage: Stage, tmp_path
     assert tally.errors == 0, tally
 
 
-def test_passwords_under_load(calm_stage: Stage) -> None:
-    stage = reopened(calm_stage)
+def test_passwords_under_load(stage: Stage) -> None:
+    stage = reopened(stage)
     before, processes = stage.wait_healthy(), pids(stage)
     failed, earlier = failovers(stage), secrets_of(stage)
     with stage.writing(patience=30.0) as writer:
@@ -169,8 +170,8 @@ def session_of(conn: Connection, pid: int | None) -> int | None:
     return int(found) if found is not None else None
 
 
-def test_all_controllers_killed_at_once(calm_stage: Stage) -> None:
-    stage = reopened(calm_stage)
+def test_all_controllers_killed_at_once(stage: Stage) -> None:
+    stage = reopened(stage)
     before = stage.wait_healthy()
     names = stage.sandbox.layout.names
     history = stage.history()
@@ -190,8 +191,8 @@ def test_all_controllers_killed_at_once(calm_stage: Stage) -> None:
 # --- without a member ---------------------------------------------------------------------------------
 
 
-def test_a_dead_member_is_left_out_and_taken_in_again(calm_stage: Stage) -> None:
-    stage = reopened(calm_stage)
+def test_a_dead_member_is_left_out_and_taken_in_again(stage: Stage) -> None:
+    stage = reopened(stage)
     primary = stage.wait_healthy().primary
     gone = next(name for name in stage.sandbox.layout.names if name != primary)
     inventory, earlier = stage.sandbox.inventory, secrets_of(stage)

@@ -29,6 +29,8 @@ JOIN_SECONDS_MAX = 6.0
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(300)]
 
+SETTINGS = ()  # the default timeouts: detection is the subject here
+
 
 @pytest.fixture(scope="module")
 def strangers_address(stage: Stage) -> str:

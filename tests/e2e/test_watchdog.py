@@ -30,6 +30,8 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
+SETTINGS = ()  # the default timeouts: detection is the subject here
+
 WATCHDOG_MB_MAX = 25
 CONTROLLER_MB_MAX = 70
 CALL_SECONDS = 10.0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import re
@@ -22,8 +23,10 @@ from raftctl.mysql.client import Endpoint, unverified_tls
 from raftctl.sandbox.application import create_application
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.secret import Secret
-from tests.support.container_image import BASE, CALL_SECONDS, IMAGE, docker, is_there, make_images
+from tests.support.cluster_logs import Readers, commands, watched
+from tests.support.container_image import BARE_IMAGE, BASE, CALL_SECONDS, IMAGE, docker, is_there, make_images
 from tests.support.program import run_program
+from tests.support.sandboxes import CALM_ELECTION_TIMEOUT
 from tests.support.sshd import make_key
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
@@ -52,10 +55,10 @@ def _skip(why: str) -> None:
     pytest.skip(why)
 
 
-def require_images() -> None:
+def require_images(*, bare: bool = False) -> None:
     if shutil.which("debootstrap") is None and not is_there(BASE):
         _skip("debootstrap, which makes the hosts' image, is not here")
-    make_images()
+    make_images(bare=bare)
 
 
 class ContainerHosts:
@@ -116,7 +119,11 @@ class ContainerHosts:
             "ansible_user": "dba",
             "ansible_ssh_private_key_file": str(self.directory / "key"),
             "ansible_ssh_common_args": f"-o UserKnownHostsFile={self.directory / 'known_hosts'}",
-            "raftctl": {"engine": engine, "failover": {"cooldown": "0s"}},
+            "raftctl": {
+                "engine": engine,
+                "failover": {"cooldown": "0s"},
+                "raft": {"election_timeout": CALM_ELECTION_TIMEOUT},
+            },
         }
         hosts = {name: {"ansible_host": self.address(name)} for name in names}
         self.inventory.write_text(yaml.safe_dump({"orders": {"vars": variables, "hosts": hosts}}))
@@ -126,6 +133,21 @@ class ContainerHosts:
             f"{self.address(name)} {self.sh(name, 'cat /etc/ssh/ssh_host_ed25519_key.pub')}" for name in self._running
         ]
         (self.directory / "known_hosts").write_text("\n".join(keys) + "\n")
+
+    def logs(self) -> Readers:
+        journal = "journalctl --no-pager --no-hostname --output short-precise --lines 5000"
+        scripts = {
+            "journal": journal,
+            "controller.log": f"{journal} --unit raftctl-controller",
+            "watchdog.log": f"{journal} --unit raftctl-watchdog",
+            "mysqld.err": "tail -n 5000 /var/log/mysql/error.log",
+        }
+        readers = {
+            f"{name}/{log}": functools.partial(self.sh, name, script, timeout=20.0)
+            for name in self._running
+            for log, script in scripts.items()
+        }
+        return {**readers, **commands(self.inventory)}
 
     # --- what is done to a host ---
 
@@ -221,10 +243,11 @@ def container_hosts(
     directory: Path, *, subnet: str, names: Sequence[str] = ("db1", "db2", "db3"), image: str = IMAGE
 ) -> Iterator[ContainerHosts]:
     require_engine()
-    require_images()
+    require_images(bare=image == BARE_IMAGE)
     hosts = ContainerHosts(directory, subnet=subnet)
     try:
-        hosts.up(names, image=image)
-        yield hosts
+        with watched(hosts.logs):
+            hosts.up(names, image=image)
+            yield hosts
     finally:
         hosts.down()

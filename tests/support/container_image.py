@@ -33,15 +33,15 @@ def is_there(image: str) -> bool:
     return bool(docker("images", "--quiet", image))
 
 
-def make_images() -> None:
-    """Build the missing images. Wait if another process builds them now."""
+def make_images(*, bare: bool = False) -> None:
+    """Build the missing images, `BARE_IMAGE` only with `bare`. Wait if another process builds them now."""
     with Path(tempfile.gettempdir(), "raftctl-test-image.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not is_there(BASE):
             _make_base()
         if not is_there(IMAGE):
             _build(HOST_FILE, f"BASE={BASE}", IMAGE)
-        if not is_there(BARE_IMAGE):
+        if bare and not is_there(BARE_IMAGE):
             _build(BARE_FILE, f"HOST={IMAGE}", BARE_IMAGE)
 
 

@@ -17,6 +17,7 @@ from raftctl.mysql.group import read_view
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
 from raftctl.sandbox.layout import Shape
 from raftctl.secret import Secret
+from tests.support.cluster_logs import watched_sandbox
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
@@ -35,13 +36,14 @@ def existing_group(*, stack: str, nodes: int = 3, expel_timeout: int = 0) -> Ite
     parent = Path(tempfile.mkdtemp(prefix="rc-"))  # a unix socket's path must stay short
     sandbox = None
     try:
-        with exclusive(parent / "s"):
-            sandbox = open_or_plan(parent / "s", Shape(nodes, 0, True, {"engine": "group"}, ""))
-            sandbox.write_inventory()
-            sandbox.start_all()
-        for name in sandbox.layout.names:
-            _start_member(sandbox, name, stack, expel_timeout, founds=name == sandbox.layout.names[0])
-        yield sandbox
+        with watched_sandbox(parent / "s"):
+            with exclusive(parent / "s"):
+                sandbox = open_or_plan(parent / "s", Shape(nodes, 0, True, {"engine": "group"}, ""))
+                sandbox.write_inventory()
+                sandbox.start_all()
+            for name in sandbox.layout.names:
+                _start_member(sandbox, name, stack, expel_timeout, founds=name == sandbox.layout.names[0])
+            yield sandbox
     finally:
         if sandbox is not None:
             sandbox.down(purge=True)

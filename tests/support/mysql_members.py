@@ -106,6 +106,12 @@ def wait_receiving(conn: Connection) -> None:
     wait_until(lambda: receiver_state(conn) == "ON", what="the receiver to connect", timeout=DEADLINE_S)
 
 
+def wait_until_alone(conn: Connection) -> None:
+    """A session ends a little after its client has closed it."""
+    others = "SELECT COUNT(*) FROM performance_schema.processlist WHERE COMMAND <> 'Daemon' AND ID <> CONNECTION_ID()"
+    wait_until(lambda: conn.scalar(others) == 0, what="the other sessions to end", timeout=DEADLINE_S)
+
+
 def allow_writes(conn: Connection) -> None:
     conn.execute("SET GLOBAL read_only = OFF")  # also ends super_read_only
     conn.execute("SET GLOBAL offline_mode = OFF")

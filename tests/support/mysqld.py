@@ -21,6 +21,7 @@ from raftctl.sandbox.distribution import MySQLDistribution, find_or_fetch
 from raftctl.sandbox.host import wait_stopped
 from raftctl.sandbox.mysqld import MySQLPlace, greets, prepare
 from raftctl.sandbox.network import free_ports
+from tests.support.cluster_logs import files_below, watched
 
 START_DEADLINE_S = 90.0
 
@@ -168,7 +169,8 @@ def mysqld_maker(distribution: MySQLDistribution, *, user: str = "") -> Iterator
         return server
 
     try:
-        yield make
+        with watched(lambda: files_below(home), is_cluster=False):
+            yield make
     finally:
         for server in running:
             server.kill()

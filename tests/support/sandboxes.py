@@ -1,15 +1,36 @@
-"""Query the servers of a sandbox."""
+"""Make a sandbox, and query its servers."""
 
 from __future__ import annotations
 
+import contextlib
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import pymysql
 
 from raftctl.hosts.services import Unit
-from raftctl.sandbox.cluster import AnySandbox, Sandbox
+from raftctl.sandbox.cluster import AnySandbox, Sandbox, open_or_plan
+from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.mysqld import greets
+from tests.support.cluster_logs import watched_sandbox
 from tests.support.waiting import wait_until
+
+CALM_ELECTION_TIMEOUT = "3s"  # a pause of a busy machine causes no election, no failover and no fencing
+CALM_SETTINGS = {"raft.election_timeout": CALM_ELECTION_TIMEOUT}
+
+
+@contextlib.contextmanager
+def planned_sandbox(shape: Shape) -> Iterator[Sandbox]:
+    """Yield a sandbox whose hosts are still off. Remove it at the end."""
+    # a short path: unix sockets go below it
+    with tempfile.TemporaryDirectory(prefix="sb-", ignore_cleanup_errors=True) as name:
+        sandbox = open_or_plan(Path(name), shape)
+        try:
+            with watched_sandbox(sandbox.directory):
+                yield sandbox
+        finally:
+            sandbox.down(purge=False)
 
 
 def mysqld_socket(sandbox: Sandbox, name: str) -> Path:

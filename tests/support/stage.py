@@ -31,12 +31,15 @@ from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
 from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.up import bring_up
 from raftctl.sandbox.writer import Tally, Writer
+from tests.support.cluster_logs import watched_sandbox
 from tests.support.diagnosis import busy_sessions
 from tests.support.disk import Disk, mounted
 from tests.support.paced_writer import BUSY_PAUSE_SECONDS, PacedWriter
 from tests.support.program import run_program
+from tests.support.sandboxes import CALM_ELECTION_TIMEOUT
 from tests.support.waiting import wait_until
 
+CALM = (f"raft.election_timeout={CALM_ELECTION_TIMEOUT}",)
 WAIT_SECONDS = 90.0
 STATUS_PAUSE_SECONDS_MAX = 0.4  # a status asks every controller
 DISK_BYTES = 16 << 30  # what is used of it is what it takes
@@ -287,11 +290,12 @@ def start_stage(
         with contextlib.ExitStack() as mounts:
             own = _disks(directory, shape, mounts) if disks else {}
             try:
-                sandbox = bring_up(directory, shape)
-                cluster = open_cluster(Options(inventory=sandbox.inventory))
-                login = read_option_file(sandbox.option_file)
-                endpoint = Endpoint(user=login.user, password=login.password, tls=unverified_tls())
-                yield Stage(sandbox, cluster, login.database, endpoint, own)
+                with watched_sandbox(directory, in_containers=bool(image)):
+                    sandbox = bring_up(directory, shape)
+                    cluster = open_cluster(Options(inventory=sandbox.inventory))
+                    login = read_option_file(sandbox.option_file)
+                    endpoint = Endpoint(user=login.user, password=login.password, tls=unverified_tls())
+                    yield Stage(sandbox, cluster, login.database, endpoint, own)
             finally:
                 from raftctl.sandbox.cluster import open_sandbox
 

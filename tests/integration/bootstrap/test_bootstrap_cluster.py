@@ -6,7 +6,6 @@ import itertools
 import json
 import shutil
 import signal
-import tempfile
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -33,12 +32,12 @@ from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.client import Endpoint, connect, unverified_tls
 from raftctl.sandbox.application import create_application
-from raftctl.sandbox.cluster import Sandbox, Target, open_or_plan
+from raftctl.sandbox.cluster import Sandbox, Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape
 from raftctl.secret import Secret
 from tests.support.program import run_program
-from tests.support.sandboxes import mysqld_socket, query, wait_for_mysqld
+from tests.support.sandboxes import CALM_SETTINGS, mysqld_socket, planned_sandbox, query, wait_for_mysqld
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql
@@ -47,15 +46,10 @@ pytestmark = pytest.mark.mysql
 @contextmanager
 def fresh_sandbox(**shape: int) -> Iterator[Sandbox]:
     """Start servers without controllers, and write their inventory."""
-    directory = Path(tempfile.mkdtemp(prefix="bs-"))  # a short path: unix sockets go below it
-    sandbox = open_or_plan(directory, Shape(**shape))
-    try:
+    with planned_sandbox(Shape(**shape, settings=CALM_SETTINGS)) as sandbox:
         sandbox.write_inventory()
         sandbox.start_all()
         yield sandbox
-    finally:
-        sandbox.down(purge=False)
-        shutil.rmtree(directory, ignore_errors=True)
 
 
 @pytest.fixture

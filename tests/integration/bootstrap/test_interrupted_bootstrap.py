@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pymysql
 import pytest
@@ -16,13 +13,13 @@ from raftctl.cli.history import newest
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
 from raftctl.mysql.client import Endpoint, connect
-from raftctl.sandbox.cluster import Sandbox, open_or_plan
+from raftctl.sandbox.cluster import Sandbox
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape
 from raftctl.secret import Secret
 from tests.support.cut_command import RUN_SECONDS, cut_at_every_step
 from tests.support.program import run_program
-from tests.support.sandboxes import mysqld_socket, query
+from tests.support.sandboxes import CALM_SETTINGS, mysqld_socket, planned_sandbox, query
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql
@@ -34,9 +31,7 @@ COPYING = re.compile("copying db2's data to (.*)")
 @pytest.fixture
 def sandbox(distribution: MySQLDistribution) -> Iterator[Sandbox]:
     """Three servers without controllers. db2 has data, which the others need."""
-    directory = Path(tempfile.mkdtemp(prefix="bs-"))  # a short path: unix sockets go below it
-    sandbox = open_or_plan(directory, Shape())
-    try:
+    with planned_sandbox(Shape(settings=CALM_SETTINGS)) as sandbox:
         sandbox.write_inventory()
         sandbox.start_all()
         root = Endpoint(user="root", password=Secret(""), unix_socket=str(mysqld_socket(sandbox, "db2")))
@@ -48,9 +43,6 @@ def sandbox(distribution: MySQLDistribution) -> Iterator[Sandbox]:
             conn.execute("INSERT INTO app.t VALUES (1)")
             conn.execute("SET GLOBAL super_read_only = ON")  # like a bootstrap that was killed during a restart
         yield sandbox
-    finally:
-        sandbox.down(purge=False)
-        shutil.rmtree(directory, ignore_errors=True)
 
 
 def is_cloning(sandbox: Sandbox, name: str) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.up import bring_up
 from tests.support.cut_command import RUN_SECONDS, cut_at_every_step
 from tests.support.program import run_program
+from tests.support.sandboxes import CALM_SETTINGS, planned_sandbox
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql
@@ -32,16 +32,8 @@ HOSTS = ("db1", "db2", "db3")
 
 @pytest.fixture(scope="module")
 def sandbox(distribution: MySQLDistribution) -> Iterator[AnySandbox]:
-    directory = Path(tempfile.mkdtemp(prefix="rs-"))  # a short path: unix sockets go below it
-    made = None
-    try:
-        # a short pause of a busy machine must not change the primary
-        made = bring_up(directory / "s", Shape(settings={"raft.election_timeout": "3s"}))
-        yield made
-    finally:
-        if made is not None:
-            made.down(purge=False)
-        shutil.rmtree(directory, ignore_errors=True)
+    with planned_sandbox(Shape(settings=CALM_SETTINGS)) as planned:
+        yield bring_up(planned.directory, planned.layout.shape)
 
 
 def each(step: str) -> set[str]:

@@ -19,7 +19,7 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.writer import Writer
 from tests.support.sandboxes import query
-from tests.support.stage import Stage, start_stage
+from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def cluster(distribution: MySQLDistribution) -> Iterator[Stage]:
-    with start_stage(namespaces=False) as made:
+    with start_stage(namespaces=False, settings=CALM) as made:
         yield made
 
 

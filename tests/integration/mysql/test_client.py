@@ -29,7 +29,7 @@ from raftctl.mysql.errors import (
 )
 from raftctl.mysql.files import server_files
 from raftctl.secret import Secret
-from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, start_members
+from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, start_members, wait_until_alone
 from tests.support.mysqld import MySQLFactory, free_port
 
 pytestmark = [pytest.mark.mysql, pytest.mark.quick]
@@ -196,6 +196,7 @@ def test_the_administrative_port_is_open_when_all_connections_are_used_up(mysqld
     (db1,) = start_members(mysqld_factory, "db1")
     endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(db1.server.socket))
     with db1.root() as root, contextlib.ExitStack() as clients:
+        wait_until_alone(root)
         root.execute("SET GLOBAL max_connections = 10")
         for _ in range(10):  # root's is one of ten, and there is the one in reserve
             clients.enter_context(connect(endpoint, connect_timeout=DEADLINE_S))

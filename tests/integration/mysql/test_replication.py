@@ -25,7 +25,16 @@ from raftctl.mysql.replication import (
     wait_applied,
 )
 from raftctl.mysql.sessions import WATCHER, end_own_sessions
-from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, follow, start_members, values, wait_receiving
+from tests.support.mysql_members import (
+    DEADLINE_S,
+    MySQLMember,
+    Writers,
+    follow,
+    start_members,
+    values,
+    wait_receiving,
+    wait_until_alone,
+)
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until
 
@@ -64,6 +73,8 @@ def test_an_earlier_start_does_not_undo_stop_receiver(mysqld_factory: MySQLFacto
 
 def test_sessions_that_only_watch_are_no_reason_to_stop_again(standing: MySQLMember) -> None:
     """Those of the watchdog, for example. Without them, `stop_receiving` has no reason to expect a late start."""
+    with standing.root() as root:
+        wait_until_alone(root)
     with standing.admin() as conn, connect(replace(conn.endpoint, program=WATCHER)) as watcher:
         assert not end_own_sessions(conn, spare=(), timeout=DEADLINE_S)
         assert not watcher.has_hung_up()

@@ -11,6 +11,7 @@ import pytest
 from raftctl.sandbox.cluster import Sandbox, open_or_plan
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape
+from tests.support.cluster_logs import watched_sandbox
 
 
 @pytest.fixture(scope="module")
@@ -25,7 +26,8 @@ def sandbox(sandbox_directory: Path) -> Iterator[Sandbox]:
     """A sandbox with db1, db2 and w1 on loopback."""
     sandbox = open_or_plan(sandbox_directory, Shape(nodes=2, witnesses=1))
     try:
-        sandbox.start_all()
-        yield sandbox
+        with watched_sandbox(sandbox_directory):
+            sandbox.start_all()
+            yield sandbox
     finally:
         sandbox.down(purge=False)

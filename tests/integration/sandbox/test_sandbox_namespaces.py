@@ -5,16 +5,15 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from raftctl.sandbox.cluster import Sandbox, Target, open_or_plan, open_sandbox
+from raftctl.sandbox.cluster import Sandbox, Target, open_sandbox
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape
-from tests.support.sandboxes import wait_for_mysqld
+from tests.support.sandboxes import planned_sandbox, wait_for_mysqld
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
@@ -25,13 +24,9 @@ GREETING = "import socket,sys; print(len(socket.create_connection((sys.argv[1], 
 @pytest.fixture(scope="module")
 def separated(distribution: MySQLDistribution) -> Iterator[Sandbox]:
     """A sandbox with db1, db2 and w1, each in its own namespace."""
-    with tempfile.TemporaryDirectory(prefix="ns-") as name:
-        sandbox = open_or_plan(Path(name), Shape(nodes=2, witnesses=1, namespaces=True))
-        try:
-            sandbox.start_all()
-            yield sandbox
-        finally:
-            sandbox.down(purge=False)
+    with planned_sandbox(Shape(nodes=2, witnesses=1, namespaces=True)) as sandbox:
+        sandbox.start_all()
+        yield sandbox
 
 
 def greets_from(sandbox: Sandbox, member: str, other: str, *, within: float) -> bool:
