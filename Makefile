@@ -1,6 +1,7 @@
 # raftctl. `make help` lists the targets.
 SHELL := /bin/bash
 .DELETE_ON_ERROR:
+.NOTPARALLEL:
 .DEFAULT_GOAL := help
 
 # programs are started hundreds of times: each must not compile raftctl anew
@@ -11,7 +12,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 CHECKED := raftctl tests docs
 
-.PHONY: help demo test test-all lint types unit quick integration on-servers on-hosts on-groups long simulate mutants \
+.PHONY: help demo test test-all lint types unit quick core integration server long simulate mutants \
   bench bench-raft bench-hogs chaos docs reference pictures lock release clean
 
 help: ## list the targets
@@ -31,7 +32,8 @@ ifneq ($(MYSQL),)
 SERVER := $(CURDIR)/build/mysql-$(MYSQL)
 export PATH := $(SERVER)/bin:$(PATH)
 export RAFTCTL_TEST_MYSQL := $(MYSQL)
-$(READY): | $(SERVER)/bin/mysqld
+$(READY): | server
+server: $(SERVER)/bin/mysqld
 $(SERVER)/bin/mysqld:
 	@command -v micromamba >/dev/null \
 	  || { echo "MYSQL=$(MYSQL) needs micromamba; without it, put that mysqld on the PATH and leave MYSQL out" >&2; exit 1; }
@@ -53,29 +55,24 @@ lint: $(READY) ## style and common mistakes
 types: $(READY) ## strict types
 	$(BIN)/mypy
 
-unit: $(READY) ## fast tests without MySQL: logic, scenarios, simulation
+FAST := tests/unit tests/scenarios tests/simulation tests/compatibility
+unit: $(READY) ## fast tests without MySQL: logic, scenarios, simulation, compatibility with earlier releases
 	@# Some tests only wait, so two cores have time for three workers.
-	$(BIN)/pytest tests/unit tests/scenarios tests/simulation -m 'not long' -n 3 --dist worksteal -q
+	$(BIN)/pytest $(FAST) -m 'fast and not long' -n 3 --dist worksteal -q
+
+# Two workers, each with one cluster at a time. They take the files in this order. The longest come first and the
+# shortest last, so both end at about the same time.
+REAL := tests/containers tests/chaos tests/e2e tests/compatibility tests/integration
+ON_CLUSTERS = $(BIN)/pytest $(REAL) -q -n 2 --dist loadgroup --no-loadscope-reorder --durations 5
 
 quick: $(READY) ## the tests on real MySQL and real clusters that belong to `make test`; no root, no Docker. MYSQL=8.4: on this version
-	$(BIN)/pytest tests/integration -m quick -q -n 2 --dist loadfile
+	$(ON_CLUSTERS) -m quick
 
-integration: $(READY) ## all others on real MySQL, processes and networks: the next three, two at a time
-	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync=target on-servers on-hosts on-groups $(THEN)
+core: $(READY) ## failovers of both engines; bootstrap, upgrade and migration on container hosts; needs root and a Docker engine
+	$(ON_CLUSTERS) -m core
 
-on-servers: $(READY) ## single parts on real servers, faults on local clusters (needs root), and two minutes of chaos
-	@# Each test waits more than it computes, so three files run at a time. The shortest ones, in integration/mysql, come
-	@# last: then all workers end at about the same time.
-	$(BIN)/pytest tests/chaos tests/e2e tests/integration/[!m]* tests/integration/m* --ignore-glob='$(GROUPS)' \
-	  -m 'not quick and not long' -q -n 3 --dist loadfile --no-loadscope-reorder
-
-on-hosts: $(READY) ## bootstrap, faults, membership and playbooks over SSH on container hosts; needs root and a Docker engine
-	$(BIN)/pytest tests/containers -m 'not long' -q
-
-# Each in its own network: so they find free ports although other tests run beside them.
-GROUPS := tests/e2e/test_group_*
-on-groups: $(READY) ## faults in MySQL groups on local clusters; needs root
-	$(BIN)/pytest $(GROUPS) -m 'not quick and not long' -q -n 2 --dist loadfile
+integration: $(READY) ## `make core`, and all other tests on real MySQL, processes and networks; needs root and a Docker engine
+	$(ON_CLUSTERS) -m 'not fast and not quick and not long'
 
 long: $(READY) ## what the tests above leave out because it takes long; needs root and a Docker engine
 	$(BIN)/pytest tests -m long -v
