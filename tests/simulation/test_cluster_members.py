@@ -40,7 +40,9 @@ STUCK = {
 
 @pytest.mark.parametrize("seed", STUCK, ids=STUCK.get)
 def test_a_seed_that_once_got_stuck_recovers(seed: int) -> None:
-    MemberWorld(seed).run()
+    world = MemberWorld(seed)
+    world.run()
+    assert world.unhealed() == ""
 
 
 def test_forced_memberships_happen_and_lose_writes() -> None:

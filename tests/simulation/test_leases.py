@@ -44,7 +44,7 @@ class CountedFromReceipt(Rules):
 
 @pytest.mark.parametrize("seed", range(FIRST, END))
 def test_two_mysqlds_are_never_writable_at_once(seed: int) -> None:
-    live(seed, seconds=60.0)
+    assert live(seed, seconds=60.0).writable_until, "without a writable mysqld, the seed proves nothing"
 
 
 def test_the_primary_does_change() -> None:

@@ -183,6 +183,7 @@ class RaftCluster:
         """Check that every running member applied every acknowledged proposal.
 
         All must have the same sequence."""
+        assert self.acknowledged, "nothing was acknowledged, so nothing can be lost"
         sequences = [self.applied(name) for name, member in self.members.items() if member.process]
         shortest = min(len(s) for s in sequences)
         for sequence in sequences:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
-
 import msgspec
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftctl.cluster.codec import from_json, unpack
+from raftctl.cluster.codec import from_json, pack, unpack
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.messages import MemberMessage
 
@@ -18,10 +16,14 @@ from raftctl.controller.coordination.messages import MemberMessage
 @example(b"\x91\xa2\x00\x80")
 @example(b"\x81\xa5phase\xa2\x00\x80")
 @example(b"\x91" * 4000)
+@example(b"\x91\xa1a")
 def test_what_is_no_message_is_a_decode_error(data: bytes) -> None:
     for kind in (MemberMessage, ClusterState, list[str]):
-        with contextlib.suppress(msgspec.DecodeError):
-            unpack(data, kind)
+        try:
+            message = unpack(data, kind)
+        except msgspec.DecodeError:
+            continue
+        assert unpack(pack(message), kind) == message
 
 
 def test_a_string_that_is_no_utf8_is_a_decode_error() -> None:

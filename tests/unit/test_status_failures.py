@@ -9,7 +9,7 @@ import itertools
 import pytest
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import ClusterState, MemberRole
+from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status import build_status
 from tests.support.member_facts import cluster_state, cut_off, healthy, with_mysql_state
 
@@ -68,7 +68,6 @@ def test_five_data_members_take_two():
 
 def test_lost_voter_counts():
     state = cluster_state(data=("db1", "db2"), witnesses=("w1",), policy="available")
-    assert all(found.role is not MemberRole.ASYNC for found in state.members.values())
     answers = healthy(state=state)
     assert build_status(members=state.members, answers=answers).failures_tolerated == 1
     without_witness = cut_off(answers, "w1") | {"w1": "connection refused"}

@@ -31,6 +31,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.mysql
 
 NAMES = ("db1", "db2")
+SOURCES = "SELECT COUNT(*) FROM performance_schema.replication_connection_configuration"
 WANTED_TABLE_LOCKS = """
 SELECT COUNT(*) FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE' AND LOCK_STATUS = 'PENDING'
 """
@@ -207,8 +208,12 @@ def test_a_server_can_change_its_source_during_a_backup(pair: list[MySQLMember])
     with source.root() as backup, source.admin() as conn:
         backup.execute("LOCK INSTANCE FOR BACKUP")
         point_to(conn, source.as_source_of(replica), timeout=DEADLINE_S)
+        assert conn.scalar(SOURCES) == 1
         forget_source(conn, timeout=DEADLINE_S)
+        assert conn.scalar(SOURCES) == 0
     with replica.root() as backup, replica.admin() as conn:
         backup.execute("LOCK INSTANCE FOR BACKUP")
+        assert conn.scalar(SOURCES) == 1
         forget_source(conn, timeout=DEADLINE_S)
+        assert conn.scalar(SOURCES) == 0
     follow(replica, source)

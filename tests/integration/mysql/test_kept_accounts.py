@@ -45,8 +45,12 @@ def test_accounts_that_are_right_are_left_alone(mysqld_factory: MySQLFactory, tm
     (member,) = start_members(mysqld_factory, "db1")
     a_new_controller(member, tmp_path).carry_out(KEEP)
     with member.root() as backup:
+        stored = "SELECT user AS user, authentication_string FROM mysql.user WHERE host = '%' ORDER BY user"
+        before = backup.query(stored)
+        assert {row["user"] for row in before} >= {replication_user("db1"), replication_user("db2")}
         backup.execute("LOCK INSTANCE FOR BACKUP")
         a_new_controller(member, tmp_path).carry_out(KEEP)
+        assert backup.query(stored) == before, "a password that is set again gets a new salt"
 
 
 def test_existing_accounts_get_new_privileges(

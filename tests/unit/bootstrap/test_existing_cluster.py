@@ -54,8 +54,13 @@ def test_it_is_refused(
 
 
 def test_an_interrupted_first_bootstrap_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(existing_cluster, "run_on_host", lambda *_: to_json(ClusterState()))
+    """Only the log on the host tells it from a cluster that has lost its majority."""
+    logged = ClusterState()
+    monkeypatch.setattr(existing_cluster, "run_on_host", lambda *_: to_json(logged))
     existing_cluster.check_configured(CLUSTER, facts("db1"), None)
+    logged = STATE
+    with pytest.raises(RefusedError):
+        existing_cluster.check_configured(CLUSTER, facts("db1"), None)
 
 
 def with_secrets(directory: Path, ours: Secrets) -> ClusterInventory:

@@ -30,7 +30,7 @@ def test_the_lock_agrees_with_the_project() -> None:
 @pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
 def test_the_lock_contains_the_dependencies_of_each_library(python: str) -> None:
     host = HOST | {"python_version": python, "python_full_version": f"{python}.0"}
-    missing = []
+    missing, checked = [], 0
     for name in VERSIONS:
         try:
             needed = importlib.metadata.requires(name) or []
@@ -38,8 +38,10 @@ def test_the_lock_contains_the_dependencies_of_each_library(python: str) -> None
             continue  # not needed with this Python version
         for requirement in map(Requirement, needed):
             applies = requirement.marker is None or requirement.marker.evaluate(host)
+            checked += applies
             if applies and canonicalize_name(requirement.name) not in VERSIONS:
                 missing.append(f"{name} needs {requirement}")
+    assert checked
     assert missing == []
 
 

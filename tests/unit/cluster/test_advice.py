@@ -22,9 +22,10 @@ def test_only_a_lost_majority_is_a_reason_for_force_members():
 
 
 def test_each_command_in_the_advice_exists():
-    for text in ADVICE.values():
-        for line in re.findall("`raftctl (.*?)`", text):
-            command = get_command(app)
-            for word in line.split():
-                command = getattr(command, "commands", {}).get(word, command)
-            assert not hasattr(command, "commands"), line
+    lines = [line for text in ADVICE.values() for line in re.findall("`raftctl (.*?)`", text)]
+    assert lines
+    for line in lines:
+        command = get_command(app)
+        for word in line.split():
+            command = getattr(command, "commands", {}).get(word, command)
+        assert not hasattr(command, "commands"), line

@@ -323,7 +323,7 @@ def test_timeout_now_starts_an_election_without_a_pre_vote() -> None:  # thesis 
     assert node.raft.role is Role.FOLLOWER
     node.step(TimeoutNow(sender="c", to="a", term=1))
     assert (node.raft.role, node.raft.term) == (Role.CANDIDATE, 2)
-    assert all(message.transfer for message in node.take() if isinstance(message, RequestVote))
+    assert {vote.to: vote.transfer for vote in node.take() if isinstance(vote, RequestVote)} == {"b": True, "c": True}
 
 
 def test_two_leaders_in_one_term_stop_the_node() -> None:

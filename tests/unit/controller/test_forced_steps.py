@@ -22,6 +22,7 @@ from raftctl.member_files import incarnation
 from raftctl.member_files.forced_log import LogEnd, become_sole_voter, join_with_empty_log, log_end, logged_state
 from raftctl.raftnode.wal import LogInUseError, Wal
 from tests.support.planner_builders import an_init
+from tests.support.syncs import recorded_syncs
 
 IDENTITY = {"cluster_id": "c1", "node_id": "db1"}
 INIT = an_init()
@@ -73,6 +74,20 @@ def test_the_survivor_continues_with_a_copy_of_its_log(directory: Path, config: 
     assert Membership.decode(membership.data) == Membership(("db1",), ("db2", "db3"))
     assert unpack(decision.data, AnyCommand) == COMMAND
     assert (directory / "raft" / "raft.wal").read_bytes() == before, "the old log is kept"
+
+
+def test_the_new_log_is_on_disk_before_the_host_switches_to_it(directory: Path, config: Path) -> None:
+    with recorded_syncs() as synced:
+        become_sole_voter(config, COMMAND)
+    draft, log = directory / ".raft-2.draft", directory / "raft-2"
+    steps = [one for one in synced if one.path in (draft, directory)]
+    assert steps == [
+        (draft, {entry.name for entry in log.iterdir()}),
+        (directory, {"raft", "raft-2"}),
+        (directory, {"raft", "raft-2", incarnation.FILE}),
+    ]
+    written = [one.content for one in synced[: synced.index(steps[0])] if one.path == draft / "raft.wal"]
+    assert written[-1].startswith((log / "raft.wal").read_bytes())
 
 
 def test_a_repetition_changes_nothing(directory: Path, config: Path) -> None:

@@ -23,9 +23,17 @@ def begin_log(directory: Path, owner: LogOwner) -> Path:
     return log / FILE_NAME
 
 
+def may_start(directory: Path, owner: LogOwner) -> bool:
+    try:
+        require_log(directory, owner)
+    except CorruptLogError:
+        return False
+    return True
+
+
 def test_first_and_later_starts(tmp_path: Path) -> None:
     begin_log(tmp_path, MINE)
-    require_log(tmp_path, MINE)
+    assert may_start(tmp_path, MINE)
 
 
 @pytest.mark.parametrize("what", ["file", "directory"])
@@ -43,7 +51,8 @@ def test_a_deleted_log_is_an_error(tmp_path: Path, what: str) -> None:
 
 def test_a_host_that_was_added_again_may_start_without_a_log(tmp_path: Path) -> None:
     begin_log(tmp_path, MINE).unlink()
-    require_log(tmp_path, LogOwner(incarnation=1, uid="b2"))
+    assert not may_start(tmp_path, MINE)
+    assert may_start(tmp_path, LogOwner(incarnation=1, uid="b2"))
 
 
 def test_a_later_incarnation_has_its_own_log(tmp_path: Path) -> None:
@@ -56,5 +65,6 @@ def test_a_later_incarnation_has_its_own_log(tmp_path: Path) -> None:
 
 def test_a_damaged_mark_does_not_prevent_the_start(tmp_path: Path) -> None:
     (tmp_path / OWNER_FILE).write_bytes(b"{")
-    require_log(tmp_path, MINE)
-    begin_log(tmp_path, MINE)
+    assert may_start(tmp_path, MINE)
+    begin_log(tmp_path, MINE).unlink()
+    assert not may_start(tmp_path, MINE), "the start has repaired the mark"

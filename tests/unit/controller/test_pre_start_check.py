@@ -279,26 +279,35 @@ async def test_a_controller_that_stops_logs_no_error(host: Host) -> None:
     assert errors == []
 
 
-def test_the_wait_for_a_controller_is_limited(tmp_path: Path) -> None:
-    files = made.data_directory(tmp_path / "data", made.binlog(REQUIRED, []))
+def test_the_wait_for_a_controller_is_limited(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    contents = made.binlog(REQUIRED, [made.transaction(Interval(A, "", 6, 6))])
+    files = made.data_directory(tmp_path / "data", contents)
     protocol.remember(tmp_path, files)
-    PreStartCheck(tmp_path, seconds=0.2).pass_through()
-
-
-def test_a_host_without_configuration_starts_at_once(tmp_path: Path) -> None:
     began = time.monotonic()
+    PreStartCheck(tmp_path, seconds=0.2).pass_through()
+    assert time.monotonic() - began >= 0.2
+    assert "starts: the check reached its time limit" in capsys.readouterr().err.splitlines()[-1]
+    assert made.held(files) == GTIDSet.parse(f"{A}:1-6")
+    assert (tmp_path / "data" / "auto.cnf").exists()
+
+
+def test_a_host_without_configuration_starts_at_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run(tmp_path / "none.yaml")
-    assert time.monotonic() - began < LONG
+    assert capsys.readouterr().err == "", "no check has run"
 
 
-def test_a_mysqld_that_was_never_managed_starts_at_once(tmp_path: Path) -> None:
+def test_a_mysqld_that_was_never_managed_starts_at_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     PreStartCheck(tmp_path, seconds=LONG).pass_through()
+    (only_line,) = capsys.readouterr().err.splitlines()
+    assert "starts: no controller has managed it" in only_line
 
 
-def test_an_empty_data_directory_is_no_crash(tmp_path: Path) -> None:
+def test_an_empty_data_directory_is_no_crash(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     nowhere = str(tmp_path / "gone")
     files = ServerFiles(
         datadir=nowhere, binlog_index=f"{nowhere}/binlog.index", system_tablespace=f"{nowhere}/x", owner=os.getuid()
     )
     protocol.remember(tmp_path, files)
     PreStartCheck(tmp_path, seconds=LONG).pass_through()
+    (only_line,) = capsys.readouterr().err.splitlines()
+    assert "starts: it has no binary log" in only_line

@@ -12,6 +12,7 @@ import pytest
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.relay_log import sync_relay_logs
+from tests.support.syncs import Synced, recorded_syncs
 
 
 class Server:
@@ -29,13 +30,15 @@ class Server:
         return os.getuid()
 
 
-def sync(datadir: Path) -> None:
-    sync_relay_logs(Server(datadir), timeout=10.0)  # type: ignore[arg-type]
+def sync(datadir: Path) -> list[Synced]:
+    with recorded_syncs() as synced:
+        sync_relay_logs(Server(datadir), timeout=10.0)  # type: ignore[arg-type]
+    return synced
 
 
 def test_a_server_that_never_was_a_replica_has_nothing_to_sync(tmp_path: Path) -> None:
     (tmp_path / "binlog.index").write_text("./binlog.000001\n")
-    sync(tmp_path)
+    assert [synced.path for synced in sync(tmp_path)] == [tmp_path]
 
 
 def test_an_index_that_is_being_replaced_is_waited_for(tmp_path: Path) -> None:
@@ -56,6 +59,9 @@ def test_a_missing_index_is_an_error(tmp_path: Path) -> None:
 
 
 def test_all_relay_logs_in_the_index_are_synced(tmp_path: Path) -> None:
-    (tmp_path / "relay-bin.000001").write_bytes(b"events")
-    (tmp_path / "relay-bin.index").write_text("./relay-bin.000001\n")
-    sync(tmp_path)
+    first, second, index = (tmp_path / f"relay-bin.{suffix}" for suffix in ("000001", "000002", "index"))
+    first.write_bytes(b"events")
+    second.write_bytes(b"more events")
+    index.write_text("./relay-bin.000001\n./relay-bin.000002\n")
+    names = {first.name, second.name, index.name}
+    assert sync(tmp_path) == [(first, b"events"), (second, b"more events"), (tmp_path, names)]

@@ -44,8 +44,10 @@ def test_settings_that_a_version_does_not_need_are_left_out() -> None:
 
 def test_an_upgraded_server_starts_with_the_option_file_of_the_old_version() -> None:
     """mysqld does not start with an option that it does not know, unless the name begins with `loose_`."""
-    for old, new in itertools.combinations(VERSIONS, 2):
-        assert all(name.startswith("loose_") for name in settings(old).keys() - settings(new).keys())
+    pairs = itertools.combinations(VERSIONS, 2)
+    dropped = {name for old, new in pairs for name in settings(old).keys() - settings(new).keys()}
+    assert dropped
+    assert all(name.startswith("loose_") for name in dropped)
 
 
 def test_identity() -> None:

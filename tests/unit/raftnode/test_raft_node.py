@@ -257,7 +257,7 @@ async def test_quorum_contact_is_recent_on_a_leader_and_its_age_is_shown(start: 
     await until(lambda: leader.node.quorum_contact() > before)
     age = leader.node.status().quorum_contact_age
     assert age is not None
-    assert age >= 0
+    assert 0 <= age < leader.node._clock() - before
 
 
 @pytest.mark.parametrize("act", ["status", "quorum_contact", "propose"])

@@ -161,9 +161,10 @@ def test_messages_are_decoded_as_they_were_encoded() -> None:
 
 
 @given(st.binary(max_size=100))
+@example(pack([encode_message(AppMessage(b"report"))]))
 def test_garbage_in_a_session_is_a_violation(body: bytes) -> None:
     try:
         messages = unpack(body)
     except ProtocolViolation:
         return
-    assert isinstance(messages, list)
+    assert unpack(pack([encode_message(message) for message in messages])) == messages
