@@ -10,11 +10,12 @@ import sys
 from pathlib import Path
 
 from raftctl.controller.programs import PROGRAMS
+from raftctl.migrations.old_names import CONTROLLER_COMMANDS
 
 
 def main() -> None:
     match sys.argv[1:]:
-        case ["controller", name, "--config", config] if name in PROGRAMS:
+        case ["controller", given, "--config", config] if (name := CONTROLLER_COMMANDS.get(given, given)) in PROGRAMS:
             from raftctl.cli.edge import run_and_exit
 
             run_and_exit(lambda: PROGRAMS[name](Path(config)))

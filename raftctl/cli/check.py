@@ -10,6 +10,7 @@ from raftctl.cli.app import Command
 from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.output import Output
 from raftctl.errors import RaftctlError, UsageError
+from raftctl.migrations.old_names import check_arguments
 
 if TYPE_CHECKING:
     from raftctl.cli.nagios import CheckResult
@@ -31,9 +32,9 @@ def unknown(text: str) -> NoReturn:
 class CheckCommand(Command):
     """`raftctl check`, which reports a wrong command line as the Nagios state UNKNOWN."""
 
-    def make_context(self, *arguments: Any, **more: Any) -> Any:
+    def make_context(self, info_name: str | None, args: list[str], *rest: Any, **more: Any) -> Any:
         try:
-            return super().make_context(*arguments, **more)
+            return super().make_context(info_name, check_arguments(args), *rest, **more)
         except CommandLineError as error:
             unknown(error.format_message())
 
@@ -49,6 +50,7 @@ def check(
         str,
         typer.Option("--critical", "-c", metavar="RANGE", show_default=False, help=f"{_LAG} [default: 60]."),
     ] = "60",
+    old_critical: Annotated[str | None, typer.Option("-C", hidden=True)] = None,
 ) -> None:
     """Check the cluster's health for Nagios or cron.
 
@@ -63,7 +65,7 @@ def check(
     from raftctl.cli.nagios import CheckResult, Level, lines
 
     try:
-        verdicts = _verdicts(options, topic, warning, critical)
+        verdicts = _verdicts(options, topic, warning, old_critical or critical)
     except RaftctlError as error:
         verdicts = [CheckResult(Level.UNKNOWN, str(error))]
     except Exception as error:  # noqa: BLE001  a bug here says nothing about the cluster

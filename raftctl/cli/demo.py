@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
 from raftctl.cli.options import Options, with_options
-from raftctl.errors import RaftctlError
+from raftctl.errors import RaftctlError, UsageError
 from raftctl.secret import Secret
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ LOG_LINES = 100
 
 
 @with_options
-def demo(_: Options) -> None:
+def demo(_: Options, directory: Annotated[Path | None, typer.Option(hidden=True)] = None) -> None:
     """Show a failover on a new cluster on this machine.
 
     Starts three MySQL servers and a writer, and kills the primary. Shows that no acknowledged write is lost. Takes
@@ -43,7 +43,11 @@ def demo(_: Options) -> None:
     from raftctl.sandbox.cluster import open_sandbox
     from raftctl.sandbox.up import bring_up
 
-    home = Path(tempfile.mkdtemp(prefix="raftctl-demo-"))
+    home = directory / "sandbox" if directory else Path(tempfile.mkdtemp(prefix="raftctl-demo-"))
+    try:
+        home.mkdir(mode=0o700, parents=True, exist_ok=not directory)  # it must be new: the demo removes it
+    except OSError as error:
+        raise UsageError(f"cannot create {home}: {error.strerror}", hint="choose another directory") from None
     try:
         tell = _story()
         tell("three MySQL servers start on this machine, each with a controller")

@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, TextIO
 import msgspec
 
 from raftctl.cli.output import Output
-from raftctl.cluster.codec import enc_hook, to_json
+from raftctl.cluster.codec import to_json
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
+from raftctl.migrations.old_names import with_old_fields
 
 if TYPE_CHECKING:
     from rich.console import Console, JustifyMethod, RenderableType
@@ -66,13 +67,13 @@ def console(file: TextIO | None = None, *, wide: bool = False) -> Console:
 
 def emit(value: object, output: Output, *, compact: bool = False) -> None:
     """Write `value` as JSON or YAML."""
+    plain = with_old_fields(value)
     if output is Output.JSON:
-        data = to_json(value)
+        data = to_json(plain)
         sys.stdout.write((data if compact else msgspec.json.format(data, indent=2)).decode() + "\n")
     else:
         import yaml
 
-        plain = msgspec.to_builtins(value, enc_hook=enc_hook)
         sys.stdout.write("---\n" if compact else "")
         yaml.safe_dump(plain, sys.stdout, sort_keys=False, allow_unicode=True, width=120)
     sys.stdout.flush()

@@ -11,6 +11,7 @@ import typer
 from raftctl.cli.app import App
 from raftctl.cli.changes import parse_settings
 from raftctl.cli.options import Options, with_options
+from raftctl.migrations.old_names import open_gate
 
 if TYPE_CHECKING:
     from raftctl.sandbox.base import Target
@@ -55,6 +56,7 @@ Member = Annotated[str, typer.Argument(metavar="NAME", help="The member, for exa
 WhichPart = Annotated[
     Part, typer.Argument(metavar="PART", help="mysqld, controller, watchdog or host [default: host].")
 ]
+Ungated = Annotated[bool, typer.Option("--ungated", hidden=True)]  # mysqld does not wait for the pre-start check
 
 
 def _open(directory: Path) -> AnySandbox:
@@ -83,6 +85,7 @@ def up(
             "--set", metavar="KEY=VALUE", help="Cluster setting, for example failover.cooldown=5s. Can be repeated."
         ),
     ] = None,
+    base_image: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Start a test cluster in DIR and wait until it is healthy.
 
@@ -99,6 +102,8 @@ def up(
         raise UsageError(
             "--network netns works only with --driver local", hint="omit it: containers have their own network"
         )
+    if driver is Driver.LOCAL and base_image is not None:
+        raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
     with shown() as progress:
         sandbox = bring_up(
             directory,
@@ -107,7 +112,7 @@ def up(
                 witnesses=witnesses,
                 namespaces=network is Network.NETNS,
                 settings=parse_settings(settings or ()) | ({} if engine is None else {"engine": engine.value}),
-                image=BASE_IMAGE if driver is Driver.DOCKER else "",
+                image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
             ),
             timeout=options.timeout,
             progress=progress,
@@ -218,12 +223,17 @@ def thaw(_: Options, directory: Directory, name: Member, part: WhichPart = Part.
 
 @app.command("start")
 @with_options
-def start(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+def start(
+    _: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST, ungated: Ungated = False
+) -> None:
     """Start a host or process again after `kill` or `stop`.
 
     Example: raftctl sandbox start /tmp/s db1
     """
-    _open(directory).start(name, part.target)
+    sandbox = _open(directory)
+    if ungated:
+        open_gate(sandbox.inventory, name)
+    sandbox.start(name, part.target)
 
 
 @app.command("partition")

@@ -40,6 +40,7 @@ class Channel(msgspec.Struct, frozen=True):
     applier_error: str = ""
     apply_lag_seconds: float | None = None
     heard_seconds: float | None = None
+    source_user: str = ""
 
     @property
     def source(self) -> str:
@@ -114,6 +115,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     changed_settings: tuple[str, ...] = ()  # settings of rule R2 that were changed, as `name = value`
     persisted_settings: tuple[str, ...] = ()  # names of persisted settings that would be wrong after the next start
     group: GroupView | None = None  # engine `group`: this server's view of its group
+    uptime_seconds: int = 0
 
     @property
     def holds(self) -> GTIDSet:

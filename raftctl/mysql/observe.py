@@ -30,8 +30,10 @@ _CHANNEL = """
 SELECT JSON_OBJECT(
          'gtid_owned', @@GLOBAL.gtid_owned,
          'now_s', UNIX_TIMESTAMP(NOW(6)),
+         'uptime_s', one_row.VARIABLE_VALUE,
          'source_host', source.HOST,
          'source_port', source.PORT,
+         'source_user', source.USER,
          'source_uuid', receiver.SOURCE_UUID,
          'receiver_state', receiver.SERVICE_STATE,
          'receiver_error_code', receiver.LAST_ERROR_NUMBER,
@@ -168,6 +170,7 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
         connections_max=settings["connections_max"],
         changed_settings=changed(settings),
         persisted_settings=tuple(sorted(row["value"] for row in status_rows if row["name"] == "persisted")),
+        uptime_seconds=int(channel_rows[0]["uptime_s"]),
     )
 
 
@@ -191,6 +194,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
     return Channel(
         source_host=first["source_host"],
         source_port=first["source_port"],
+        source_user=first["source_user"],
         source_uuid=first["source_uuid"] or "",
         receiver=ReceiverState(first["receiver_state"]),
         applier_running=running,

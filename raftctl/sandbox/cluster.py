@@ -175,7 +175,7 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
         if not layouts.exists(directory):
             raise UsageError(f"{directory} is not empty and not a sandbox", hint="choose a new directory")
         existing = layouts.load(directory)
-        if existing.shape != shape:
+        if existing.shape.with_engine() != shape.with_engine():
             raise UsageError(
                 f"{directory} already contains a sandbox with other hosts or settings",
                 hint=f"use --nodes {existing.shape.nodes} --witnesses {existing.shape.witnesses} and the other flags "

@@ -42,6 +42,10 @@ class Shape(msgspec.Struct, frozen=True):
     settings: dict[str, str] = {}
     image: str = ""
 
+    def with_engine(self) -> Shape:
+        """Name the engine, even the default: `--engine semi-sync` changes nothing."""
+        return msgspec.structs.replace(self, settings={"engine": Engine.SEMI_SYNC.value} | self.settings)
+
 
 class SandboxMember(msgspec.Struct, frozen=True):
     name: str

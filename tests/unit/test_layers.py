@@ -59,6 +59,9 @@ MAY_IMPORT = {
     "sandbox": {"sandbox", "bootstrap", "planner", "cluster", "mysql", "hosts", "inventory", "client", "member_files"},
 }
 EVERYBODY = {"errors", "secret"}
+# The migrations stand above bootstrap. This one module of theirs stands below the controller, which uses it.
+OLD_NAMES = PACKAGE / "migrations" / "old_names.py"
+MAY_IMPORT["old_names"] = {"cluster", "hosts", "inventory", "member_files"}
 
 # Libraries that only these may import: one door to each outside world.
 DOORS = {
@@ -85,7 +88,7 @@ def modules() -> list[Path]:
 
 def room(path: Path) -> str:
     """`raftctl/mysql/client.py` is in the room `mysql`, `raftctl/tls.py` in `tls`."""
-    return path.relative_to(PACKAGE).parts[0].removesuffix(".py")
+    return "old_names" if path == OLD_NAMES else path.relative_to(PACKAGE).parts[0].removesuffix(".py")
 
 
 def imports(path: Path) -> Iterator[str]:
@@ -103,7 +106,7 @@ def test_imports_point_one_way(path: Path) -> None:
     here = room(path)
     if here not in MAY_IMPORT:
         return  # cli, __main__: the top may import everything; the leaves import nothing of ours
-    rooms = {name.split(".")[1] for name in imports(path) if name.startswith("raftctl.")}
+    rooms = {name.split(".")[1] for name in imports(path) if name.startswith("raftctl.") and ".old_names" not in name}
     known = {p.name.removesuffix(".py") for p in PACKAGE.iterdir()}
     assert (rooms & known) - MAY_IMPORT[here] - EVERYBODY - {here} == set()
 

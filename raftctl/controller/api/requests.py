@@ -12,8 +12,10 @@ from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.state import Member
 from raftctl.controller.api.http_server import web
 from raftctl.member_files.config import ControllerConfig
+from raftctl.migrations.old_names import todays_body
 
 BODY_SECONDS: Final = 10.0
+_DRY_RUN: Final = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 
 
 async def read_body(request: web.Request, kind: type[Any]) -> Any:
@@ -24,18 +26,18 @@ async def read_body(request: web.Request, kind: type[Any]) -> Any:
     except TimeoutError:
         raise web.HTTPRequestTimeout(text=f"the request body did not arrive within {BODY_SECONDS:g} s") from None
     try:
-        return from_json(body or b"{}", kind)
+        return from_json(todays_body(request.path, body or b"{}", kind.__struct_fields__), kind)
     except (msgspec.DecodeError, ValueError) as error:
         raise web.HTTPBadRequest(text=str(error)) from None
 
 
 def is_dry_run(request: web.Request) -> bool:
-    """Whether the request has `?dry_run=1`. Raises HTTPBadRequest for another value."""
+    """Whether the request has `?dry_run=1`. Raises HTTPBadRequest for an unknown value."""
     refuse_parameters(request, "dry_run")
-    given = request.query.getall("dry_run", [])
-    if given not in ([], ["1"]):
-        raise web.HTTPBadRequest(text="dry_run can only be 1")
-    return bool(given)
+    given = ",".join(request.query.getall("dry_run", ["0"])).lower()
+    if given not in _DRY_RUN:
+        raise web.HTTPBadRequest(text=f"dry_run must be one of {', '.join(_DRY_RUN)}")
+    return _DRY_RUN[given]
 
 
 def refuse_parameters(request: web.Request, *known: str) -> None:

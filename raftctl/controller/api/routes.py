@@ -43,6 +43,7 @@ from raftctl.controller.coordination.operations import (
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.inventory.fields import parse_duration
+from raftctl.migrations.old_names import with_old_fields
 from raftctl.planner.engines import rules_for
 from raftctl.tls import peer_subject
 
@@ -255,7 +256,7 @@ def _health_check(path: str, handler: Handler) -> list[web.RouteDef]:
 
 
 def _json(value: object, status: int = 200) -> web.Response:
-    return web.Response(body=to_json(value), status=status, content_type="application/json")
+    return web.Response(body=to_json(with_old_fields(value)), status=status, content_type="application/json")
 
 
 def _answer(status: int, **body: str) -> web.Response:

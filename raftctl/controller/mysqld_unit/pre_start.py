@@ -34,6 +34,7 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
+from raftctl.migrations.old_names import GATE_OPEN
 from raftctl.mysql import unacknowledged
 from raftctl.mysql.binlog import BinlogError, Unreadable, open_binlog
 from raftctl.mysql.files import ServerFiles
@@ -99,10 +100,10 @@ class PreStartCheck:
 
     def _is_open(self) -> bool:
         """Whether mysqld may start: the check passed, `skip-pre-start` exists, or time is up."""
-        override = self._directory / protocol.OPEN
-        if not self._open and override.exists():
-            override.unlink()
-            self._start(f"{override} exists")
+        for override in (self._directory / protocol.OPEN, self._directory / GATE_OPEN):
+            if not self._open and override.exists():
+                override.unlink()
+                self._start(f"{override} exists")
         if not self._open and time.monotonic() >= self._deadline:
             self._start(f"the check reached its time limit of {self._seconds:g} s")
         return self._open

@@ -195,6 +195,26 @@ def test_exit_codes_and_one_line(orders, raftctl):
     assert raftctl("check", "lag", "--warning", "1m", "--critical", "2m").returncode == 0
 
 
+@pytest.mark.parametrize(
+    ("flags", "code"),
+    [
+        ("-C 20s", 2),
+        ("-C 2m", 1),
+        ("-c orders", 1),
+        ("-corders --critical 20", 2),
+        ("-vc orders -C20", 2),
+        ("-c other", 3),
+        ("-c 20 -C 2m", 3),  # there is no cluster of this name
+        ("-c20s", 2),
+        ("-c @20:40", 2),
+    ],
+)
+def test_the_flags_of_both_releases_work(orders, raftctl, flags: str, code: int):
+    """In 0.1.0, -C was --critical and -c was --cluster."""
+    orders.serve(lagging(30.0))
+    assert raftctl("check", "lag", *flags.split()).returncode == code
+
+
 def test_nothing_reachable_is_critical(orders, raftctl):
     orders.add_silent("db1")
     orders.add_silent("db2")

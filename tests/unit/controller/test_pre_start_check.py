@@ -233,9 +233,10 @@ async def test_the_wait_for_the_primary_is_limited(host: Host) -> None:
     assert host.asked[0] == "db2"
 
 
-async def test_the_override_works_for_one_start(host: Host) -> None:
+@pytest.mark.parametrize("name", ["skip-pre-start", "gate-open"])
+async def test_the_override_works_for_one_start(host: Host, name: str) -> None:
     host.quorum = False
-    override = host.directory / protocol.OPEN
+    override = host.directory / name
     asyncio.get_running_loop().call_later(0.2, override.touch)
     await host.run_pre_start_check()
     assert not override.exists()

@@ -23,6 +23,8 @@ NOW = Decimal("1795351693.345118")
 NO_CHANNEL = {
     "gtid_owned": "",
     "now_s": NOW,
+    "uptime_s": "12",
+    "source_user": None,
     "source_host": None,
     "source_port": None,
     "source_uuid": None,
@@ -43,6 +45,8 @@ NO_CHANNEL = {
 IDLE_WORKER = {
     "gtid_owned": "",
     "now_s": NOW,
+    "uptime_s": "12",
+    "source_user": "raftctl_repl_db2",
     "source_host": "127.0.0.1",
     "source_port": 53511,
     "source_uuid": DB1,
@@ -98,7 +102,7 @@ def channel_of(*workers: dict[str, Any], executed: str = f"{DB1}:1-5") -> Channe
 
 def test_a_replica() -> None:
     seen = parse_observation([IDLE_WORKER] * 4, status_rows(), SETTINGS)
-    assert (seen.server_uuid, seen.server_id) == (DB2, 2)
+    assert (seen.server_uuid, seen.server_id, seen.uptime_seconds) == (DB2, 2, 12)
     assert (seen.connections, seen.connections_max) == (7, 500)
     assert (seen.read_only, seen.super_read_only, seen.offline_mode) == (True, True, False)
     assert seen.gtid_received == seen.gtid_executed == GTIDSet.parse(f"{DB1}:1-5")
@@ -111,6 +115,7 @@ def test_a_replica() -> None:
         applier_running=True,
         apply_lag_seconds=0.0,
         heard_seconds=0.5,
+        source_user="raftctl_repl_db2",
     )
 
 
