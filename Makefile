@@ -13,7 +13,7 @@ READY := $(VENV)/.ready
 CHECKED := raftctl tests docs
 
 .PHONY: help demo test test-all lint types unit quick core integration server long simulate mutants \
-  bench bench-raft bench-hogs chaos docs reference pictures lock release clean
+  bench bench-raft bench-hogs chaos docs reference pictures lock release add-release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -131,6 +131,9 @@ lock: $(READY) ## choose the newest libraries for hosts with another Python, and
 release: $(READY) ## check version, changelog and tag; build the packages in dist/ and try them
 	$(BIN)/pip install --quiet build
 	.ci/release $(BIN)/python
+
+add-release: $(READY) ## record the release COMMIT for the compatibility tests; starts a sandbox of it
+	$(BIN)/python -m tests.compatibility.record $(COMMIT)
 
 clean: ## remove the virtual environment and build files
 	rm -rf $(VENV) build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
