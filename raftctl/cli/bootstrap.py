@@ -31,11 +31,11 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     Example: raftctl bootstrap --dry-run
     """
     from raftctl.bootstrap.run import TIMEOUT_SECONDS
-    from raftctl.bootstrap.run import bootstrap as run
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.cli.progress import shown
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import managed_cluster
+    from raftctl.migrations.run import bootstrap as run
 
     cluster = managed_cluster(options)
     try:

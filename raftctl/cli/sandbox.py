@@ -70,7 +70,7 @@ def _open(directory: Path) -> AnySandbox:
 def up(
     options: Options,
     directory: Directory,
-    nodes: Annotated[int, typer.Option(metavar="N", help="Number of members with MySQL: db1, db2, ...")] = 3,
+    nodes: Annotated[int | None, typer.Option(metavar="N", help="Number of members with MySQL [default: 3].")] = None,
     witnesses: Annotated[int, typer.Option(metavar="N", help="Number of members that only vote: w1, w2, ...")] = 0,
     engine: Annotated[EngineChoice | None, typer.Option(help="Replication engine [default: semi-sync].")] = None,
     network: Annotated[
@@ -89,7 +89,7 @@ def up(
 ) -> None:
     """Start a test cluster in DIR and wait until it is healthy.
 
-    Creates the cluster if DIR has none. Otherwise starts everything in it that is down.
+    Creates the cluster if DIR has none. Otherwise starts everything in it that is down; that needs no flags.
 
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
@@ -104,19 +104,16 @@ def up(
         )
     if driver is Driver.LOCAL and base_image is not None:
         raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
+    shape = Shape(
+        nodes=3 if nodes is None else nodes,
+        witnesses=witnesses,
+        namespaces=network is Network.NETNS,
+        settings=parse_settings(settings or ()) | ({} if engine is None else {"engine": engine.value}),
+        image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
+    )
+    given = None if nodes is None and shape == Shape() else shape
     with shown() as progress:
-        sandbox = bring_up(
-            directory,
-            Shape(
-                nodes=nodes,
-                witnesses=witnesses,
-                namespaces=network is Network.NETNS,
-                settings=parse_settings(settings or ()) | ({} if engine is None else {"engine": engine.value}),
-                image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
-            ),
-            timeout=options.timeout,
-            progress=progress,
-        )
+        sandbox = bring_up(directory, given, timeout=options.timeout, progress=progress)
     text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {sandbox.inventory} status"
     _report(sandbox, text, options)
 

@@ -14,7 +14,7 @@ import yaml
 
 from raftctl.cluster.codec import first_look
 from raftctl.cluster.state import Engine, Member
-from raftctl.errors import UsageError
+from raftctl.errors import EarlierFormatError, UsageError
 from raftctl.inventory.yaml_file import parse_yaml, read_bytes
 from raftctl.secret import Secret, derive_password
 
@@ -130,6 +130,8 @@ def parse_secrets(data: bytes, *, name: str) -> Secrets:
         with first_look:
             return msgspec.json.decode(data, type=Secrets, dec_hook=_secret_from_text)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        if b'"cluster_key"' in data:
+            raise EarlierFormatError(name) from None
         hint = "replace it with a copy from another host of the cluster, or from the operator's machine"
         raise UsageError(f"{name} is damaged: {readable(error)}", hint=hint) from None
 
@@ -142,6 +144,9 @@ def dump_secrets(secrets: Secrets) -> bytes:
 def parse_config(data: bytes, *, name: str) -> ControllerConfig:
     """Parse `controller.yaml`. `name` is for error messages. Raises UsageError."""
     document = parse_yaml(data, name=name)
+    match document:  # a witness of 0.1.0 would pass the validation, and then misread its Raft log
+        case {"mysql": {"gate_seconds": _} | None, "secrets_file": str(path)} if path and "engine" not in document:
+            raise EarlierFormatError(name)
     try:
         with first_look:  # msgspec needs this lock: bootstrap reads the files of all hosts in parallel
             return msgspec.convert(document, ControllerConfig)

@@ -7,13 +7,15 @@ import secrets
 from pathlib import Path
 from typing import Final
 
-from raftctl.bootstrap.run import TIMEOUT_SECONDS, bootstrap
+from raftctl.bootstrap.run import TIMEOUT_SECONDS
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
+from raftctl.migrations.format1_cluster import retire_sandbox
+from raftctl.migrations.run import bootstrap
 from raftctl.sandbox.application import create_application
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
-from raftctl.sandbox.layout import CLUSTER, Shape
+from raftctl.sandbox.layout import CLUSTER, Shape, exists, load
 from raftctl.secret import Secret
 
 APPLICATION: Final = "app"  # name of the user and the database
@@ -21,18 +23,19 @@ APPLICATION: Final = "app"  # name of the user and the database
 
 def bring_up(
     directory: Path,
-    shape: Shape = Shape(),  # noqa: B008 (immutable)
+    shape: Shape | None = None,
     *,
     timeout: float | None = None,
     progress: Progress = ignore_progress,
 ) -> AnySandbox:
-    """Start and bootstrap a sandbox in `directory`. An existing sandbox keeps its data.
+    """Start and bootstrap a sandbox in `directory`. An existing sandbox keeps its data, and needs no `shape`.
 
     `timeout` (seconds) applies each time the bootstrap waits, but not while the servers start. Raises RaftctlError."""
     with exclusive(directory):
-        sandbox = open_or_plan(directory, shape)
+        sandbox = open_or_plan(directory, shape or (load(directory).shape if exists(directory) else Shape()))
         sandbox.write_inventory()
         cluster = load_inventory(sandbox.inventory).cluster(CLUSTER)  # refuse a wrong --set before starting anything
+        retire_sandbox(cluster, lambda: sandbox.down(purge=False))
         sandbox.start_all(progress)
         bootstrap(cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS)
         if not sandbox.option_file.exists():

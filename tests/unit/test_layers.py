@@ -55,8 +55,29 @@ MAY_IMPORT = {
         "member_files",
     },
     "operations": {"bootstrap", "planner", "cluster", "mysql", "hosts", "inventory", "tls", "client", "member_files"},
-    "migrations": {"cluster"},
-    "sandbox": {"sandbox", "bootstrap", "planner", "cluster", "mysql", "hosts", "inventory", "client", "member_files"},
+    "migrations": {
+        "bootstrap",
+        "cluster",
+        "consensus",
+        "raftnode",
+        "mysql",
+        "hosts",
+        "inventory",
+        "client",
+        "member_files",
+    },
+    "sandbox": {
+        "sandbox",
+        "migrations",
+        "bootstrap",
+        "planner",
+        "cluster",
+        "mysql",
+        "hosts",
+        "inventory",
+        "client",
+        "member_files",
+    },
 }
 EVERYBODY = {"errors", "secret"}
 # The migrations stand above bootstrap. This one module of theirs stands below the controller, which uses it.

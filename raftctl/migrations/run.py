@@ -1,0 +1,61 @@
+"""`raftctl bootstrap` for a cluster of any release: migrate its stored data if necessary, then set it up."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+
+from raftctl.bootstrap import run as today
+from raftctl.bootstrap.checks.finding import failures
+from raftctl.bootstrap.credentials.files import exclusive
+from raftctl.bootstrap.set_up import PreflightError
+from raftctl.errors import RaftctlError, RefusedError
+from raftctl.hosts.reach import reach
+from raftctl.inventory.model import ClusterInventory
+from raftctl.migrations.format1_cluster import Migration
+from raftctl.migrations.format1_files import MemberFiles, old_credentials
+
+
+def bootstrap(
+    cluster: ClusterInventory,
+    *,
+    progress: Callable[[str], None] = lambda _: None,
+    dry_run: bool = False,
+    by: str = "raftctl",
+    timeout: float = today.TIMEOUT_SECONDS,
+) -> today.BootstrapReport:
+    """Like `raftctl.bootstrap.run.bootstrap`, which knows only today's formats."""
+    if old_credentials(cluster.credentials) is None:
+        try:
+            return today.bootstrap(cluster, progress=progress, dry_run=dry_run, by=by, timeout=timeout)
+        except RefusedError as error:
+            if not _is_about_old_files(error, cluster):
+                raise
+    with contextlib.nullcontext() if dry_run else exclusive(cluster.credentials):
+        progress("checking the hosts for the migration from raftctl 0.1.0")
+        migration = Migration(cluster)
+        if dry_run:
+            rest = f"{cluster.name}: after the migration, bootstrap checks what else must be set up"
+            return today.BootstrapReport(cluster=cluster.name, dry_run=True, changed=[*migration.changes, rest])
+        try:
+            migration.run(progress, timeout=timeout)
+        except RaftctlError as error:
+            again = "the migration is unfinished, and writes may be paused: run the same command again"
+            error.hint = f"{error.hint}; {again}" if error.hint else again
+            raise
+    report = today.bootstrap(cluster, progress=progress, by=by, timeout=timeout)
+    report.changed[:0] = migration.changes
+    return report
+
+
+def _is_about_old_files(error: RefusedError, cluster: ClusterInventory) -> bool:
+    """Whether bootstrap refused because of hosts that are not migrated, although the credentials are."""
+    if isinstance(error, PreflightError):
+        names = {finding.host for finding in failures(error.findings) if finding.check != "host"}
+    else:
+        names = set(cluster.members()) if error.reason == "not-set-up" else set()
+    for host in cluster.hosts:
+        with contextlib.suppress(RaftctlError):
+            if host.name in names and MemberFiles(reach(host), host.directory).is_pending:
+                return True
+    return False
