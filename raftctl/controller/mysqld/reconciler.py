@@ -245,7 +245,7 @@ class MysqldReconciler:
             unverified=copy is Copy.UNVERIFIED,
             errant=self.errant.known,
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
-            clone_watch=self._rebuilder.running,
+            rebuilding=self._rebuilder.running,
             disk_waits_seconds=self._disk_waits,
             unanswered_seconds=self._observer.unanswered_seconds,
             started_read_only=self.started_read_only,
