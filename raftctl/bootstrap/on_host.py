@@ -1,16 +1,39 @@
-"""Run `raftctl controller COMMAND` on a host, to work on the files there."""
+"""Run raftctl's code on a host, to work on the files and processes there."""
 
 from __future__ import annotations
 
+import inspect
+import json
 import sys
 from typing import Final
 
+from raftctl import errors
 from raftctl.bootstrap.install import runtime
+from raftctl.bootstrap.install.system import read_platform
+from raftctl.hosts import base, held_process, local_services, services, supervised, systemd
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
+from raftctl.mysql import admin_port
 
 COMMAND_SECONDS: Final = 30.0
+# Each of these imports only the standard library and those before it.
+_KILL_MODULES: Final = (errors, base, services, systemd, supervised, local_services, held_process, admin_port)
+_KILL: Final = """import json, sys, types
+for name, source in json.load(sys.stdin).items():
+    sys.modules[name] = types.ModuleType(name)
+    exec(source, vars(sys.modules[name]))
+from raftctl.errors import HostError
+from raftctl.hosts.held_process import MysqldKiller
+from raftctl.hosts.local_services import local_services
+from raftctl.mysql.admin_port import mysqld_listens
+supervisor, unit, socket, state, port, seconds = sys.argv[1:]
+services = local_services(socket_path=supervisor, mysqld_unit=unit)
+try:
+    MysqldKiller(services, socket, lambda: mysqld_listens(state, int(port)), float(seconds)).kill()
+except HostError as error:
+    sys.exit(str(error))
+"""
 
 
 def run_on_host(host: InventoryHost, command: str, *arguments: str, data: bytes = b"") -> bytes:
@@ -20,3 +43,18 @@ def run_on_host(host: InventoryHost, command: str, *arguments: str, data: bytes 
     program = [sys.executable, "-m", "raftctl"] if host.services else [runtime.PROGRAM]
     argv = [*program, "controller", command, "--config", HostLayout(host.directory).config, *arguments]
     return reach(host).run(argv, data=data, timeout=COMMAND_SECONDS).stdout
+
+
+def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:
+    """Run `MysqldKiller.kill` on the host. Raises HostError unless its mysqld has ended.
+
+    This sends the code along, because the host may have an earlier raftctl, or none."""
+    machine = reach(host)
+    python = sys.executable if host.services else read_platform(machine, host).program
+    place = [host.services, host.mysql_service, host.mysql_socket, HostLayout(host.directory).state]
+    argv = [python, "-I", "-S", "-c", _KILL, *place, str(host.mysql_port), str(timeout)]
+    sources = json.dumps({module.__name__: inspect.getsource(module) for module in _KILL_MODULES}).encode()
+    result = machine.run(argv, data=sources, timeout=3 * timeout + COMMAND_SECONDS, check=False)  # up to three steps
+    if result.status != 0:
+        hint = "end it with `kill -9`, start it with `systemctl`, and run the same command again"
+        raise errors.HostError(f"{host.name}: cannot kill mysqld: {result.last_error}", hint=hint)

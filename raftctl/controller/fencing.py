@@ -13,17 +13,15 @@ The controller, `pre-stop` and the watchdog use this module. Avoid heavy imports
 from __future__ import annotations
 
 import contextlib
-import signal
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftctl.cluster.events import Event
 from raftctl.errors import HostError, MySQLError
-from raftctl.hosts.held_process import HeldProcess
-from raftctl.hosts.services import ServiceManager, Unit
+from raftctl.hosts.held_process import MysqldKiller
+from raftctl.hosts.services import ServiceManager
 from raftctl.mysql import fencing as steps
 from raftctl.mysql.client import Connection, Endpoint, connect
 from raftctl.mysql.errors import ServerGone
@@ -33,8 +31,6 @@ QUERY_SECONDS: Final = 0.5
 OFFLINE_SECONDS: Final = 1.0
 SESSIONS_SECONDS: Final = 1.0
 READ_ONLY_SECONDS: Final = 2.0
-KILL_SECONDS: Final = 5.0
-POLL_SECONDS: Final = 0.05
 
 
 class FencingStep(NamedTuple):
@@ -77,10 +73,8 @@ class FencingEscalation:
 
     def __init__(self, *, endpoint: Endpoint, services: ServiceManager) -> None:
         self._endpoint = endpoint
-        self._services = services
         self._conn: Connection | None = None
-        self._process: HeldProcess | None = None
-        self._is_main = False  # whether `_process` is the main process of mysqld's service
+        self.killer = MysqldKiller(services, endpoint.unix_socket, endpoint.listens)
         self.executor = ThreadPoolExecutor(1, thread_name_prefix="fencing")
 
     def prepare(self) -> None:
@@ -90,19 +84,9 @@ class FencingEscalation:
         except MySQLError:
             self._conn = None
             return
-        if self._present_process() is None:
-            self._hold()
-
-    def _hold(self) -> None:
-        """Open a pidfd for mysqld, even if it runs below a wrapper such as mysqld_safe, or outside its service."""
-        with contextlib.suppress(OSError):
-            if (pid := self._open.server_pid()) is None:
-                return
-            process = HeldProcess(pid)
-            self._is_main = pid == self._pid()
-            # A socket still names a pid after another process has got it. Never kill a process of another user.
-            if self._is_main or Path(f"/proc/{pid}").stat().st_uid == self._open.server_user():
-                self._process = process
+        if not self.killer.is_holding:
+            with contextlib.suppress(OSError):
+                self.killer.hold(self._open.server_pid(), self._open.server_user())
 
     @property
     def session(self) -> int | None:
@@ -118,18 +102,18 @@ class FencingEscalation:
             self._connect()
             return not steps.is_read_only(self._open, timeout=QUERY_SECONDS)
         except ServerGone:
-            return if_silent and self._present_process() is not None
+            return if_silent and self.killer.is_holding
         except MySQLError:
             return if_silent
 
     def run(self) -> Fenced:
         """Make mysqld read-only. If that fails, for example because a commit hangs, kill mysqld."""
         outcomes: list[FencingStep] = []
-        process = self._present_process()
-        pid = self._pid() if process is None else process.pid
+        kill = self.killer.aim()
         if self._gently(outcomes):
             return Fenced(fenced=True, killed=False, steps=tuple(outcomes))
-        killed = self._step(outcomes, "sigkill", lambda: self._kill(process, pid))
+        self._conn = None
+        killed = self._step(outcomes, "sigkill", kill)
         return Fenced(fenced=killed, killed=killed, steps=tuple(outcomes))
 
     def _gently(self, outcomes: list[FencingStep]) -> bool:
@@ -152,44 +136,6 @@ class FencingEscalation:
     def _open(self) -> Connection:
         assert self._conn is not None
         return self._conn
-
-    def _present_process(self) -> HeldProcess | None:
-        """Return the handle of mysqld's process, None if there is none or it has ended."""
-        if self._process is not None and self._process.has_ended():
-            self._process = None
-        return self._process
-
-    def _pid(self) -> int | None:
-        try:
-            return self._services.main_pid(Unit.MYSQLD, timeout=QUERY_SECONDS)
-        except HostError:
-            return None
-
-    def _kill(self, process: HeldProcess | None, pid: int | None) -> None:
-        """Kill the given mysqld process. Do not kill a restarted mysqld, because it is read-only."""
-        self._conn = None
-        if process is not None:
-            self._kill_held(process)
-        elif pid is None or self._pid() in (pid, None):
-            self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
-            deadline = time.monotonic() + KILL_SECONDS
-            while self._endpoint.listens():
-                if time.monotonic() >= deadline:
-                    raise HostError("mysqld still listens on its port; if you started it by hand, kill it")
-                time.sleep(POLL_SECONDS)
-
-    def _kill_held(self, process: HeldProcess) -> None:
-        if not self._is_main:
-            # A wrapper would restart mysqld without the pre-start check. So freeze mysqld, and kill the wrapper first.
-            with contextlib.suppress(HostError, OSError):
-                process.send(signal.SIGSTOP)
-                self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
-        try:
-            process.kill(timeout=KILL_SECONDS)
-        except HostError:  # this process may lack the permission, so ask the service manager
-            self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
-            if not process.has_ended():
-                raise
 
     def _step(self, outcomes: list[FencingStep], name: str, run: Callable[[], object]) -> bool:
         began = time.monotonic()

@@ -1,4 +1,6 @@
-"""Watch and kill one process by file descriptor. Standard library only."""
+"""Kill a process, and verify that it has ended. `MysqldKiller` is the only way in which raftctl kills mysqld (rule R8).
+
+Standard library only: the watchdog imports this module, and `force-members` sends it to the hosts."""
 
 from __future__ import annotations
 
@@ -6,8 +8,26 @@ import contextlib
 import os
 import select
 import signal
+import socket
+import struct
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
 
 from raftctl.errors import HostError
+from raftctl.hosts.services import ServiceManager, Unit
+
+KILL_SECONDS: Final = 5.0
+QUERY_SECONDS: Final = 0.5
+POLL_SECONDS: Final = 0.05
+_CREDENTIALS: Final = struct.Struct("3i")  # ucred: process, user, group
+
+
+class StillExiting(HostError):
+    """The process has received SIGKILL, but has not ended yet. A large one needs time to free its memory."""
 
 
 class HeldProcess:
@@ -41,9 +61,98 @@ class HeldProcess:
         except OSError as error:
             raise HostError(f"cannot kill process {self.pid}: {error.strerror}") from None
         if not self._ends_within(timeout):
-            raise HostError(f"process {self.pid} still runs after SIGKILL")
+            raise StillExiting(f"process {self.pid} still runs after SIGKILL")
 
     def _ends_within(self, seconds: float) -> bool:
         end = select.poll()
         end.register(self._descriptor, select.POLLIN)
         return bool(end.poll(seconds * 1000))
+
+
+@dataclass
+class MysqldKiller:
+    """Kills this host's mysqld, even if it runs below a wrapper such as mysqld_safe, or outside its service.
+
+    `listens` says whether mysqld listens on its TCP port. Each step of a kill may take `timeout`. Thread-safe."""
+
+    services: ServiceManager
+    unix_socket: str
+    listens: Callable[[], bool]
+    timeout: float = KILL_SECONDS
+    _held: tuple[HeldProcess, bool] | None = field(default=None, init=False)  # True: the service's main process
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether it has a handle of a mysqld that has not ended."""
+        return self._held is not None and not self._held[0].has_ended()
+
+    def hold(self, pid: int | None, user: int | None) -> None:
+        """Open a handle of the process that mysqld's socket names. `kill` then needs no socket, disk or systemd."""
+        with contextlib.suppress(OSError):
+            if pid:
+                process, is_main = HeldProcess(pid), pid == self._main_pid()
+                # A socket still names a pid after another process has got it. Never kill a process of another user.
+                if is_main or Path(f"/proc/{pid}").stat().st_uid == user:
+                    self._held = process, is_main
+
+    def runs(self) -> bool:
+        """Whether a mysqld is held, or listens on the socket or the port."""
+        return self.is_holding or self._peer() is not None or self.listens()
+
+    def kill(self) -> None:
+        """Return only if the mysqld that ran before has ended, or none ran. Else raises HostError."""
+        self.aim()()
+
+    def aim(self) -> Callable[[], None]:
+        """Return a `kill` for the mysqld that runs now. It spares a restarted mysqld, because that one is read-only."""
+        if not self.is_holding and (peer := self._peer()):
+            self.hold(*peer)
+        held = self._held
+        if held is None or held[0].has_ended():
+            return partial(self._kill_service, self._main_pid())
+        return partial(self._kill_held, *held)
+
+    def _kill_held(self, process: HeldProcess, is_main: bool) -> None:
+        if not is_main:
+            # A wrapper would restart mysqld without the pre-start check. So freeze mysqld, and kill the wrapper first.
+            with contextlib.suppress(HostError, OSError):
+                process.send(signal.SIGSTOP)
+                self.services.kill(Unit.MYSQLD, timeout=self.timeout)
+        try:
+            process.kill(timeout=self.timeout)
+        except HostError:  # this process may lack the permission, so ask the service manager
+            with contextlib.suppress(HostError):
+                self.services.kill(Unit.MYSQLD, timeout=self.timeout)
+            if not process.has_ended():
+                raise
+
+    def _kill_service(self, pid: int | None) -> None:
+        if pid is None or self._main_pid() in (pid, None):
+            self.services.kill(Unit.MYSQLD, timeout=self.timeout)
+        deadline = time.monotonic() + self.timeout
+        while self.runs():  # the service manager reports success even if it had nothing to kill
+            if time.monotonic() >= deadline:
+                raise HostError("mysqld still listens, and its process is unknown; if you started it by hand, kill it")
+            time.sleep(POLL_SECONDS)
+
+    def _main_pid(self) -> int | None:
+        try:
+            return self.services.main_pid(Unit.MYSQLD, timeout=QUERY_SECONDS)
+        except HostError:
+            return None
+
+    def _peer(self) -> tuple[int | None, int | None] | None:
+        """Return pid and user of the listener at the socket, None if there is none. Needs no answer from mysqld."""
+        try:
+            with contextlib.ExitStack() as stack, socket.socket(socket.AF_UNIX) as probe:
+                # Follow no link: mysqld's user could point one at the socket of any other program.
+                file = os.open(self.unix_socket, os.O_PATH | os.O_NOFOLLOW)
+                stack.callback(os.close, file)
+                probe.setblocking(False)
+                probe.connect(f"/proc/self/fd/{file}")
+                found = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        except BlockingIOError:  # its queue of connections is full
+            return None, None
+        except OSError:
+            return None
+        return _CREDENTIALS.unpack(found)[:2]

@@ -19,7 +19,7 @@ import msgspec
 
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import check_passwords_in_use
-from raftctl.bootstrap.on_host import run_on_host
+from raftctl.bootstrap.on_host import kill_mysqld, run_on_host
 from raftctl.client.api import ApiClient, CallError, split_address
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import log_in, own_endpoint
@@ -189,7 +189,7 @@ def force(
                     stopped.append(host)
                     _hold_controller(host)
                 if host.has_mysql:
-                    services_of(host).kill(Unit.MYSQLD, timeout=CALL_SECONDS)
+                    kill_mysqld(host, timeout=CALL_SECONDS)
             if cluster.engine is Engine.GROUP:
                 _end_old_group([cluster.host(name) for name in (*plan.replicas, plan.target)])
             donor, command = _choose_donor(survivors, plan, by=by)
@@ -241,7 +241,7 @@ def _end_old_group(members: Sequence[InventoryHost]) -> None:
     Each mysqld then restarts without joining a group. The new primary must be the last host in `members`."""
     # STOP GROUP_REPLICATION would take a minute, and group_replication_force_members would keep the old group name.
     for host in members:
-        services_of(host).kill(Unit.MYSQLD, timeout=CALL_SECONDS)
+        kill_mysqld(host, timeout=CALL_SECONDS)
 
 
 def _choose_donor(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import graphlib
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -193,3 +194,27 @@ def test_all_sql_is_in_the_mysql_package() -> None:
     }
     assert PACKAGE / "mysql/fencing.py" in senders
     assert {path for path in senders if room(path) not in {"mysql", "migrations"}} == set()
+
+
+def test_only_the_verified_kill_kills_mysqld() -> None:
+    """Every use of a signal outside `MysqldKiller` is listed here. The sandbox injects faults, so it is exempt."""
+    found = set()
+    for path in modules():
+        if room(path) == "sandbox" or path == PACKAGE / "hosts/held_process.py":
+            continue
+        for node in ast.walk(ast.parse(path.read_text())):
+            if not isinstance(node, ast.Call):
+                continue
+            # `partial(services.kill, unit)` counts, too
+            parts = [ast.unparse(part) for part in (node.func, *node.args)]
+            sends = any(re.search(r"\b(kill|killpg|terminate|send_signal|pidfd_send_signal)$", part) for part in parts)
+            names = {"Unit.MYSQLD", "signal.SIGKILL"} & set(parts)
+            is_harmless = "signal.SIGTERM" in parts  # pre-stop, after it has proven that no commit waits
+            if sends and not is_harmless and (names or re.search(r"services|\bos\.|process", " ".join(parts))):
+                found.add((str(path.relative_to(PACKAGE)), *parts[:2]))
+    assert found == {
+        ("controller/coordination/hooks.py", "os.killpg", "process.pid"),  # a hook that hangs
+        ("hosts/local.py", "os.killpg", "process.pid"),  # a command that hangs
+        ("hosts/unit_restarter.py", "self._services.kill", "self._unit"),  # controller and watchdog restart each other
+        ("operations/force_members.py", "services.kill", "Unit.CONTROLLER"),
+    }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 from collections.abc import Callable, Collection
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +17,7 @@ from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import MySQLError
+from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
 from raftctl.mysql import accounts, blockers, clone, fencing, kept_settings, replication, semisync, variables
@@ -38,7 +40,6 @@ APPLY_SLICE_SECONDS: Final = 0.5  # wait this long for the applier, then probe m
 FLUSH_SECONDS: Final = 1.0
 ACCOUNTS_SECONDS: Final = 1.0
 START_SECONDS: Final = 5.0
-KILL_SECONDS: Final = 5.0
 CLONE_SECONDS: Final = 24 * 3600.0
 _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group, one file has the CAs of all members
 
@@ -46,8 +47,8 @@ _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group,
 class ActionExecutor:
     """Carries out the planner's actions on this host's mysqld. Use it in one thread only.
 
-    The constructor takes two callbacks. `spare` returns the ids of MySQL sessions that no action may kill.
-    `cloning` is called just before a CLONE statement is sent."""
+    The constructor takes three callbacks. `spare` returns the ids of MySQL sessions that no action may kill.
+    `cloning` is called just before a CLONE statement is sent. `kill` is `MysqldKiller.kill`."""
 
     def __init__(
         self,
@@ -56,11 +57,13 @@ class ActionExecutor:
         authorities: AuthorityFiles,
         spare: Callable[[], Collection[int]],
         cloning: Callable[[str], None],
+        kill: Callable[[], None],
     ) -> None:
         self._context = context
         self._authorities = authorities
         self._spare = spare
         self._cloning = cloning
+        self._kill_mysqld = kill
         self._conn: Connection | None = None
         self._group = GroupActions(context, authorities)
         self._login = Remembered(context.directory / "source-login")
@@ -148,10 +151,14 @@ class ActionExecutor:
         return self._conn
 
     def _kill(self, epoch: int) -> None:
+        """Kill mysqld. Record that only if it got SIGKILL: one member may restart the group alone on this record."""
+        record = partial(self._killed.remember, self._context.log.state.branch, str(epoch))
         try:
-            self._context.services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
-        finally:  # record the kill even after a timeout: a large process needs time to exit
-            self._killed.remember(self._context.log.state.branch, str(epoch))
+            self._kill_mysqld()
+        except StillExiting:
+            record()
+            raise
+        record()
 
     def was_killed(self, state: ClusterState) -> bool:
         """Whether a LeaveGroup action killed mysqld during the failover in `state`. Thread-safe, no I/O.

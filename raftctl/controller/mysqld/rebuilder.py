@@ -9,19 +9,16 @@ import dataclasses
 import logging
 from collections.abc import Callable
 from concurrent.futures import Executor
-from functools import partial
 from typing import Final
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.controller.fencing import KILL_SECONDS
 from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.errors import HostError, MySQLError
-from raftctl.hosts.services import Unit
 from raftctl.mysql.binlog import BinlogError
 from raftctl.mysql.clone import CloneProgress
 from raftctl.mysql.errors import NotVerified
@@ -37,7 +34,7 @@ _MIB: Final = 20  # bytes >> 20 are MiB
 class Rebuilder:
     """Runs one CLONE at a time.
 
-    The thread `acting` runs the CLONE. The thread `killing` can kill mysqld meanwhile. `verdict` says whether the
+    The thread `acting` runs the CLONE. The thread `killing` can `kill` mysqld meanwhile. `verdict` says whether the
     copied data are intact. `ended` is called after each attempt with the error, "" if there is none."""
 
     context: MysqldContext
@@ -45,6 +42,7 @@ class Rebuilder:
     executor: ActionExecutor
     acting: Executor
     killing: Executor
+    kill: Callable[[], None]
     verdict: Callable[[str, int], bool | None]
     ended: Callable[[str], None]
     _task: asyncio.Task[None] | None = dataclasses.field(default=None, init=False)  # keeps the task alive
@@ -156,9 +154,8 @@ class Rebuilder:
 
     async def end_mysqld(self) -> None:
         """Kill mysqld. This uses a separate thread, so it also works during a CLONE."""
-        kill = partial(self.context.services.kill, Unit.MYSQLD, timeout=KILL_SECONDS)
         try:
-            await asyncio.get_running_loop().run_in_executor(self.killing, kill)
+            await asyncio.get_running_loop().run_in_executor(self.killing, self.kill)
         except HostError as error:
             logger.warning("cannot kill mysqld: %s", error)
 

@@ -102,8 +102,9 @@ class MysqldReconciler:
             partial(pre_start_protocol.remembered, context.directory), lambda: log.state.certificates
         )
         self._clone_watch = CloneWatch(context.directory)
+        kill = self._escalation.killer.kill
         self._executor = ActionExecutor(
-            context, authorities=authorities, spare=self._own_sessions, cloning=self._clone_watch.sending
+            context, authorities=authorities, spare=self._own_sessions, cloning=self._clone_watch.sending, kill=kill
         )
 
         self.certificate = CertificateWatch(context, authorities, show=show)
@@ -115,6 +116,7 @@ class MysqldReconciler:
             executor=self._executor,
             acting=self._acting,
             killing=self._escalation.executor,
+            kill=kill,
             verdict=self.corruption.verdict,
             ended=self._rebuild_ended,
         )

@@ -23,6 +23,7 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
+from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import Unit
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
@@ -84,6 +85,7 @@ class _PlannedStop:
             admin_port=partial(admin_port.remembered, config.directory),
         )
         self._services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
+        self._killer = MysqldKiller(self._services, config.mysql.socket, self._endpoint.listens, KILL_SECONDS)
         self._api = ApiClient(tls.client_context(config.api.ca, config.api.cert, config.api.key))
 
     def switch_over(self, deadline: float) -> str:
@@ -146,7 +148,7 @@ class _PlannedStop:
         with contextlib.suppress(OSError):  # a full disk: only the history entry is lost
             note_fencing(self._files, by="pre-stop command", why=why, fenced=fenced)
         if not fenced.killed:
-            self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+            self._killer.kill()
         return fenced
 
     def _leave_group(self) -> bool:
@@ -172,9 +174,12 @@ class _PlannedStop:
         """Send SIGTERM if no commit is running, otherwise SIGKILL. Raises HostError."""
         pid = self._services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS)
         if pid is None:
-            return "mysqld does not run"
+            if not self._killer.runs():
+                return "mysqld does not run"
+            self._killer.kill()
+            return "mysqld was killed, because it ran outside its service"
         if not self._is_closed():
-            self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+            self._killer.kill()
             return "mysqld was killed, because it accepted writes again"
         self._services.kill(Unit.MYSQLD, signal.SIGTERM, timeout=CALL_SECONDS)
         deadline = time.monotonic() + CLEAN_STOP_SECONDS
@@ -183,7 +188,7 @@ class _PlannedStop:
                 lambda: self._services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS) != pid, deadline, "mysqld still runs"
             )
         except HostError:
-            self._services.kill(Unit.MYSQLD, timeout=KILL_SECONDS)
+            self._killer.kill()
             return "mysqld did not stop in time and was killed"
         return "mysqld stopped"
 

@@ -15,6 +15,7 @@ import pytest
 
 from raftctl.controller.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
+from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import Unit
 from raftctl.mysql import admin_port
 from raftctl.mysql.accounts import ADMIN_USER
@@ -209,23 +210,26 @@ def test_a_process_of_another_user_is_never_killed(
 ) -> None:
     """A socket names the process that opened it. That process may have ended, and another one may have its pid."""
     (db1,) = start_members(mysqld_factory, "db1")
-    monkeypatch.setattr(Connection, "server_user", lambda _: db1.server.socket.stat().st_uid + 1)
+    hold = MysqldKiller.hold
+    monkeypatch.setattr(MysqldKiller, "hold", lambda self, pid, user: hold(self, pid, user + 1))
     defender = Defender(db1, services)
+    defender.escalation.killer.timeout = 0.2
     monkeypatch.setattr(defender.services, "kill", lambda *_, **__: None)
     db1.server.freeze()
-    defender.run()
+    assert not defender.run().fenced
     assert db1.server.is_running
     db1.server.kill()
 
 
 @pytest.mark.parametrize("services", [StoppedServices, BusyServices])
 def test_fencing_fails_if_it_cannot_find_the_process(
-    mysqld_factory: MySQLFactory, services: type[ProcessServices], monkeypatch: pytest.MonkeyPatch
+    mysqld_factory: MySQLFactory, services: type[ProcessServices]
 ) -> None:
-    monkeypatch.setattr("raftctl.controller.fencing.KILL_SECONDS", 0.2)
     (db1,) = start_members(mysqld_factory, "db1")
-    db1.server.freeze()
+    db1.server.socket.unlink()
+    db1.server.socket.touch()
     defender = Defender(db1, services)
+    defender.escalation.killer.timeout = 0.2
     fenced = defender.run()
     assert (fenced.fenced, fenced.killed) == (False, False), fenced
     db1.server.kill()
@@ -267,30 +271,29 @@ def test_fencing_without_any_session_kills_mysqld(mysqld_factory: MySQLFactory) 
     assert not outcomes(fenced)["connect"]
 
 
-def test_a_server_that_restarted_meanwhile_is_not_killed(mysqld_factory: MySQLFactory, writers: Writers) -> None:
+@pytest.mark.usefixtures("patient")
+def test_a_server_that_restarted_meanwhile_is_not_killed(
+    mysqld_factory: MySQLFactory, writers: Writers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Two controllers fence one server.
 
     The slower one, unprepared, must not kill the server that restarted."""
     (db1,) = start_members(mysqld_factory, "db1", required_acks=1)
 
-    class Slower(ProcessServices):
-        """A service manager that answers only after the server was killed and restarted."""
+    def restart(*_: object, **__: object) -> bool:
+        db1.server.restart()
+        return False
 
-        def main_pid(self, unit: Unit, *, timeout: float) -> int | None:
-            asked_again, self.asked = getattr(self, "asked", False), True
-            if asked_again:
-                db1.server.restart()
-            return super().main_pid(unit, timeout=timeout)
-
-    services = Slower(db1)
+    monkeypatch.setattr("raftctl.mysql.fencing.set_super_read_only", restart)
+    services = ProcessServices(db1)
     endpoint = Endpoint(user=ADMIN_USER, password=PASSWORD, unix_socket=str(db1.server.socket))
     escalation = FencingEscalation(endpoint=endpoint, services=services)
     with db1.admin() as admin:
-        commit = writers.write(db1, 1)
+        commit, before = writers.write(db1, 1), db1.server.pid
         wait_until(lambda: waiting_sessions(admin) == 1, what="the commit to wait")
         fenced = escalation.run()
     assert fenced.fenced
-    assert services.signals == []
+    assert (db1.server.is_running, db1.server.pid != before, services.signals) == (True, True, [])
     assert isinstance(commit.exception(timeout=DEADLINE_S), ConnectionLost)
     assert not escalation.is_writable(if_silent=True)
 

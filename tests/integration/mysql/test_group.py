@@ -197,7 +197,9 @@ def test_a_complete_outage(mysqld_factory: MySQLFactory, writers: Writers, tmp_p
         log = SimpleNamespace(state=a_state(engine=Engine.GROUP))
         context: Any = SimpleNamespace(endpoint=admin.endpoint, log=log, directory=tmp_path)
         unused: Any = None
-        assert ActionExecutor(context, authorities=unused, spare=list, cloning=unused).executed() == written
+        assert (
+            ActionExecutor(context, authorities=unused, spare=list, cloning=unused, kill=unused).executed() == written
+        )
     found_group(db2)
     assert values(db2) == [1]
 

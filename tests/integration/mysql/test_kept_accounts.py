@@ -37,7 +37,7 @@ def a_new_controller(member: MySQLMember, directory: Path, password: Secret = PA
         password=lambda _user, _uid: password,
         held_by=unused,
     )
-    return ActionExecutor(context, authorities=unused, spare=list, cloning=unused)
+    return ActionExecutor(context, authorities=unused, spare=list, cloning=unused, kill=unused)
 
 
 def test_accounts_that_are_right_are_left_alone(mysqld_factory: MySQLFactory, tmp_path: Path) -> None:

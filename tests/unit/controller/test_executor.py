@@ -17,6 +17,7 @@ from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import HostError, MySQLError
+from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark
 from raftctl.mysql import clone
 from raftctl.mysql.client import Endpoint
@@ -29,24 +30,23 @@ EPOCH = a_change(Phase.FAILOVER, engine=Engine.GROUP, epoch=2)
 NEXT = a_change(Phase.FAILOVER, engine=Engine.GROUP, epoch=3)
 
 
-class Services:
-    def __init__(self, *, late: bool) -> None:
-        self._late = late
-
-    def kill(self, unit: object, *, timeout: float) -> None:
-        if self._late:
-            raise HostError(f"{unit} still runs after {timeout:g} s")
-
-
 def a_new_controller(
-    directory: Path, state: ClusterState, *, late: bool = False, cloning: Callable[[str], None] = lambda _: None
+    directory: Path,
+    state: ClusterState,
+    *,
+    error: HostError | None = None,
+    cloning: Callable[[str], None] = lambda _: None,
 ) -> ActionExecutor:
+    def kill() -> None:
+        if error:
+            raise error
+
     log, unused = ClusterLog(), cast(Any, None)
     log.state = state
     context = MysqldContext(
         me="db1",
         endpoint=Endpoint(user="raftctl", password=Secret("")),
-        services=cast(Any, Services(late=late)),
+        services=unused,
         directory=directory,
         log=log,
         history=History("db1", log),
@@ -54,7 +54,7 @@ def a_new_controller(
         password=unused,
         held_by=unused,
     )
-    return ActionExecutor(context, authorities=unused, spare=list, cloning=cloning)
+    return ActionExecutor(context, authorities=unused, spare=list, cloning=cloning, kill=kill)
 
 
 @pytest.mark.parametrize(
@@ -111,13 +111,21 @@ def _rebuild(directory: Path, state: ClusterState, monkeypatch: pytest.MonkeyPat
         executor.carry_out(do.Rebuild("db2", "test"))
 
 
-@pytest.mark.parametrize("late", [False, True], ids=["it ends at once", "it ends late"])
-def test_a_kill_is_remembered_after_a_restart_of_the_controller(tmp_path: Path, late: bool) -> None:
+@pytest.mark.parametrize("error", [None, StillExiting("late")], ids=["it ends at once", "it ends late"])
+def test_a_kill_is_remembered_after_a_restart_of_the_controller(tmp_path: Path, error: HostError | None) -> None:
     """Only in the epoch in which it was decided: before, mysqld may have left its group in an orderly way."""
     assert not a_new_controller(tmp_path, EPOCH).was_killed(EPOCH)
     with contextlib.suppress(HostError):
-        a_new_controller(tmp_path, NEXT, late=late).carry_out(do.LeaveGroup(kill=True), EPOCH.epoch)
+        a_new_controller(tmp_path, NEXT, error=error).carry_out(do.LeaveGroup(kill=True), EPOCH.epoch)
     restarted = a_new_controller(tmp_path, EPOCH)
     assert restarted.was_killed(EPOCH)
     assert not restarted.was_killed(NEXT)
     assert not restarted.was_killed(a_change(Phase.FAILOVER, engine=Engine.GROUP, epoch=2, branch="forced"))
+
+
+def test_a_failed_kill_is_not_remembered(tmp_path: Path) -> None:
+    executor = a_new_controller(tmp_path, EPOCH, error=HostError("it still listens"))
+    with pytest.raises(HostError):
+        executor.carry_out(do.LeaveGroup(kill=True), EPOCH.epoch)
+    assert not executor.was_killed(EPOCH)
+    assert not a_new_controller(tmp_path, EPOCH).was_killed(EPOCH)

@@ -136,8 +136,7 @@ async def test_a_lost_mysql_group_does_not_wait_for_the_end_of_a_clone(
     state: ClusterState, confirmed: bool, ended: bool, tmp_path: Path
 ) -> None:
     killed: list[object] = []
-    services = SimpleNamespace(kill=lambda unit, *, timeout: killed.append(unit))
-    context: Any = SimpleNamespace(me="db2", clock=lambda: 0.0, services=services)
+    context: Any = SimpleNamespace(me="db2", clock=lambda: 0.0)
     executor: Any = None
     clone_watch = CloneWatch(tmp_path)
     clone_watch.begin(donor="db1", why="test", now=0.0)
@@ -148,6 +147,7 @@ async def test_a_lost_mysql_group_does_not_wait_for_the_end_of_a_clone(
             executor=executor,
             acting=thread,
             killing=thread,
+            kill=lambda: killed.append("mysqld"),
             verdict=lambda *_: None,
             ended=lambda _: None,
         )
@@ -176,6 +176,7 @@ async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: 
             executor=executor,
             acting=thread,
             killing=thread,
+            kill=lambda: pytest.fail("killed"),
             verdict=lambda *_: None,
             ended=ended.put_nowait,
         )
