@@ -5,6 +5,8 @@ are translated where the library is called."""
 
 from __future__ import annotations
 
+from raftctl import __version__
+
 
 class RaftctlError(Exception):
     """An error to show to the user.
@@ -30,6 +32,17 @@ class EarlierFormatError(UsageError):
     def __init__(self, name: str) -> None:
         hint = "it migrates the whole cluster (docs/upgrade.md); for a sandbox, run `raftctl sandbox up DIR`"
         super().__init__(f"{name} was written by raftctl 0.1.0: run `raftctl bootstrap`", hint=hint)
+
+
+class LaterFormatError(UsageError):
+    """`what` has the format `number`, which only a later raftctl can read."""
+
+    def __init__(self, what: str, *, written_by: str, number: int) -> None:
+        writer = f"raftctl {written_by}" if written_by else "a later raftctl"
+        super().__init__(
+            f"{what} was written by {writer} in format {number}, which raftctl {__version__} cannot read",
+            hint="upgrade raftctl on your machine, then on the hosts with `raftctl bootstrap`; do not change the file",
+        )
 
 
 class NoQuorumError(RaftctlError):

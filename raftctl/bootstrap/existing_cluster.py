@@ -17,6 +17,7 @@ from raftctl.client.waiting import FIRST_CALL_SECONDS
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member, Phase
+from raftctl.cluster.versions import require_known
 from raftctl.errors import NoQuorumError, RefusedError
 from raftctl.inventory.group_settings import with_kept
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -25,10 +26,15 @@ from raftctl.secret import fingerprint
 
 
 def newest_state(answers: Iterable[MemberFacts | str]) -> ClusterState | None:
-    """Return the newest cluster state in the answers, None if none is initialized yet."""
+    """Return the newest cluster state in the answers, None if none is initialized yet.
+
+    Raises LaterFormatError if this program is too old to change the cluster."""
     facts = [fact for fact in answers if not isinstance(fact, str) and fact.state.phase is not Phase.UNINITIALIZED]
     newest = max(facts, key=lambda fact: (fact.state.incarnation, fact.raft.applied_index), default=None)
-    return newest.state if newest else None
+    if newest is None:
+        return None
+    require_known(newest.state)
+    return newest.state
 
 
 def current_state(api: ApiClient, cluster: ClusterInventory) -> ClusterState:

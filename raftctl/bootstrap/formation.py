@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 import msgspec
@@ -16,7 +16,7 @@ from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
-from raftctl.cluster.status_model import ClusterStatus, Health
+from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, data_names
 from raftctl.member_files.config import Secrets
@@ -166,11 +166,17 @@ def _first_entry(cluster: ClusterInventory, conn: Connection, *, primary: str, b
 
 
 def wait_until_healthy(
-    api: ApiClient, members: Mapping[str, Member], *, timeout: float, progress: Callable[[str], None]
+    api: ApiClient,
+    members: Mapping[str, Member],
+    *,
+    timeout: float,
+    progress: Callable[[str], None],
+    tolerated: Collection[tuple[IssueCode, str | None]] = ((IssueCode.PAUSED, None),),
+    what: str = "the cluster is set up, but",
 ) -> ClusterStatus:
-    """Wait until the cluster's health is `ok`.
+    """Wait until the cluster has no issues but the `tolerated` ones, each given by code and member.
 
-    Raises RaftctlError with the remaining problems after `timeout` seconds."""
+    After `timeout` seconds, raises RaftctlError with `what` and the remaining problems."""
     shown = ""
 
     def ask() -> ClusterStatus | str:
@@ -179,9 +185,10 @@ def wait_until_healthy(
             status = api.fetch(members, "/v1/status", _API_SECONDS, ClusterStatus)
         except (NoQuorumError, CallError) as error:
             return str(error)
-        if status.health is Health.OK:
+        issues = [issue for issue in status.issues if (issue.code, issue.member) not in tolerated]
+        if not issues:
             return status
-        problem = "; ".join(f"{issue.member}: {issue.text}" if issue.member else issue.text for issue in status.issues)
+        problem = "; ".join(f"{issue.member}: {issue.text}" if issue.member else issue.text for issue in issues)
         if problem != shown:
             progress(f"waiting: {problem}")
             shown = problem
@@ -190,7 +197,7 @@ def wait_until_healthy(
     status = poll(ask, timeout=timeout)
     if isinstance(status, str):
         raise RaftctlError(
-            f"the cluster is set up, but not healthy after {timeout:g} s: {status}",
+            f"{what} not healthy after {timeout:g} s: {status}",
             hint="see `raftctl status`; you can run the same command again",
         )
     return status

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec
 
+from raftctl import __version__
 from raftctl.bootstrap import formation, renewal
 from raftctl.bootstrap.checks.finding import Finding, Severity, failures, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, gather_all
@@ -29,8 +30,9 @@ from raftctl.bootstrap.existing_cluster import (
 from raftctl.bootstrap.existing_group import ExistingGroup
 from raftctl.bootstrap.host_plan import HostPlan, plan_host
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
+from raftctl.bootstrap.rolling import change_in_turn
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX, seed
-from raftctl.bootstrap.set_up import PreflightError, remove_old_controller, set_up, start_units, stop_units
+from raftctl.bootstrap.set_up import PreflightError, remove_old_controller, set_up
 from raftctl.client import waiting
 from raftctl.client.api import ApiClient
 from raftctl.client.dial import api_of
@@ -39,7 +41,6 @@ from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
-from raftctl.errors import NoQuorumError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.mysql.accounts import replication_user
@@ -230,6 +231,10 @@ class _Bootstrap:
         members = configured | self._cluster.members()
         answers = api_of(self._cluster).fetch_all(members, "/v1/member", waiting.FIRST_CALL_SECONDS, MemberFacts)
         state = newest_state(answers.values())
+        for name, found in facts.items():
+            if isinstance(answer := answers.get(name), MemberFacts) and answer.version != __version__:
+                found.restart_pending = True
+                self._note([f"{name}: raftctl {answer.version} -> {__version__}"])
         self._known = state.members if state else configured
         check_members(self._cluster, self._known)
         check_configured(self._cluster, facts, state)
@@ -264,20 +269,10 @@ class _Bootstrap:
                 remove_old_controller(plan.host, runs=False)
             set_up(plan, self._cluster, secrets, admin_password, progress=self._progress)
 
-        waiting.on_all(work, [plan for plan in plans if plan.changes])
-        for plan in plans:  # one by one, so that the others keep the quorum
-            if plan.restart:
-                self._restart(plan)
-
-    def _restart(self, plan: HostPlan) -> None:
-        name = plan.host.name
-        self._progress(f"restarting the controller of {name}")
-        stop_units(plan.host)
-        start_units(plan.host)
-        api = api_of(self._cluster)
-        if problem := waiting.wait_for_member(api, plan.host.member, timeout=self._timeout):
-            raise NoQuorumError(f"{name}: its controller does not start: {problem}", hint=f"see `raftctl logs {name}`")
-        formation.wait_for_leader(api, self._cluster.members(), timeout=self._timeout)
+        waiting.on_all(work, [plan for plan in plans if plan.changes and not plan.restart])
+        running = [plan for plan in plans if plan.restart]
+        api, members = api_of(self._cluster), self._cluster.members()
+        change_in_turn(api, members, running, set_up=work, progress=self._progress, timeout=self._timeout)
 
     def _initialize(self, api: ApiClient, first: FirstPrimary) -> None:
         primary, secrets = self._cluster.host(first.name), self._credentials.secrets

@@ -105,6 +105,15 @@ def start_units(host: InventoryHost) -> None:
     reach(host).run(["rm", "-f", HostLayout(host.directory).restart_pending], timeout=CALL_SECONDS)
 
 
+def restart_units(host: InventoryHost) -> None:
+    """Restart the watchdog, then the controller, so that one of them can always fence. Raises HostError."""
+    services = services_of(host)
+    for unit in units_of(host):
+        services.stop(unit, timeout=STOP_SECONDS)
+        services.start(unit, timeout=CALL_SECONDS)
+    start_units(host)
+
+
 def stop_units(host: InventoryHost) -> None:
     """Stop the controller and the watchdog; mysqld keeps running. Raises HostError."""
     services = services_of(host)

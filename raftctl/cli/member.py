@@ -154,8 +154,10 @@ def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) 
 
 def _look(request: _Request, force_rebuild: str) -> Newcomer:
     """Check the new host. Raises RaftctlError if it is unsuitable or would lose data."""
+    from raftctl.cluster.versions import require_known
     from raftctl.operations.newcomer import Newcomer
 
+    require_known(request.state())  # the host gets this program
     newcomer = Newcomer(request.cluster.inventory, request.name)
     newcomer.require_own_identity(request.observations().items())
     if force_rebuild != request.name:

@@ -110,8 +110,21 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
         for row in status.members
         if row.mysql is not None and row.mysql.saved
     ]
-    blank = [Text("")] if issues or saved else []
-    return Group(summary, Text(_now(), "dim"), Text(""), members, *blank, *issues, *saved)
+    below = [*issues, *_mixed_versions(status), *saved]
+    return Group(summary, Text(_now(), "dim"), Text(""), members, *([Text(""), *below] if below else []))
+
+
+def _mixed_versions(status: ClusterStatus) -> list[Text]:
+    """Return a line if the members run different releases. That is no issue: such a cluster still fails over."""
+    from rich.text import Text
+
+    names: dict[str, list[str]] = {}
+    for row in status.members:
+        if row.raftctl_version:
+            names.setdefault(row.raftctl_version, []).append(row.name)
+    where = "; ".join(f"{version} on {', '.join(members)}" for version, members in names.items())
+    text = f"mixed versions of raftctl: {where}. To finish the upgrade, run `raftctl bootstrap`"
+    return [Text(text, "yellow")] if len(names) > 1 else []
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:

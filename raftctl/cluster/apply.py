@@ -13,9 +13,11 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster import group, membership, semi_sync
+from raftctl.cluster.codec import unpack
 from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEntry, MemberRole, Pause, Phase
+from raftctl.cluster.versions import require_known
 
 replace = msgspec.structs.replace
 Handler = Callable[[ClusterState, Any], ClusterState | Rejection]
@@ -44,6 +46,13 @@ def apply(state: ClusterState, command: c.AnyCommand, index: int) -> tuple[Clust
     result = replace(result, history=(*result.history, _entry(state, result, command, index))[-HISTORY_LIMIT:])
     assert_invariants(result, before=state)
     return result, Outcome()
+
+
+def apply_entry(state: ClusterState, data: bytes, index: int) -> tuple[ClusterState, Outcome]:
+    """Decode and apply a log entry. Raises LaterFormatError if it makes the cluster too new for this program."""
+    state, outcome = apply(state, unpack(data, c.AnyCommand), index)
+    require_known(state)
+    return state, outcome
 
 
 def _handler(state: ClusterState, command: c.AnyCommand) -> Handler:
@@ -162,6 +171,12 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
     return replace(after, required_acks=min(state.required_acks, most), source_acks=min(state.source_acks, most))
 
 
+def _raise_version(state: ClusterState, command: c.RaiseVersion) -> ClusterState | Rejection:
+    if command.version <= state.cluster_version:
+        return Rejection.NOTHING_TO_DO
+    return replace(state, cluster_version=command.version, raised_by=command.program)
+
+
 def _pause(state: ClusterState, command: c.PauseFailover) -> ClusterState | Rejection:
     if state.paused is not None:
         return Rejection.NOTHING_TO_DO
@@ -202,6 +217,7 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.ForceMembers: _force_members,
     c.ChangeSettings: _change_settings,
     **membership.HANDLERS,
+    c.RaiseVersion: _raise_version,
     c.PauseFailover: _pause,
     c.ResumeFailover: _resume,
     c.LearnCertificate: _learn_certificate,

@@ -12,7 +12,7 @@ import enum
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import Engine, Member, MemberRole, ServerCertificate, Settings
+from raftctl.cluster.state import FIRST_CLUSTER_VERSION, Engine, Member, MemberRole, ServerCertificate, Settings
 
 
 class Cause(enum.StrEnum):
@@ -44,6 +44,11 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, tag_field="command"):
 
     at_ms: int = 0
     by: str = "raftctl"
+
+    @property
+    def needs_version(self) -> int:
+        """The cluster version that every member must know to read this command."""
+        return FIRST_CLUSTER_VERSION
 
 
 class Decision(Command, frozen=True, kw_only=True):
@@ -268,6 +273,20 @@ class CompleteRebuild(Decision, frozen=True, kw_only=True, tag="complete-rebuild
     member: str
 
 
+class RaiseVersion(Decision, frozen=True, kw_only=True, tag="raise-version"):
+    """Raise the cluster version. `program` is the leader's version of raftctl.
+
+    These fields never change: they tell a program that is too old why it cannot go on."""
+
+    version: int
+    program: str
+    why: str = ""
+
+    @property
+    def needs_version(self) -> int:
+        return self.version
+
+
 class PauseFailover(Command, frozen=True, kw_only=True, tag="pause"):
     reason: str
 
@@ -320,6 +339,7 @@ AnyCommand = (
     | CompleteRetirement
     | BeginRebuild
     | CompleteRebuild
+    | RaiseVersion
     | PauseFailover
     | ResumeFailover
     | LearnCertificate

@@ -8,7 +8,7 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 
 STALLED_SECONDS = 5.0
 
@@ -106,6 +106,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     hears_primary: bool = False
     mysql: MySQLFacts | None = None  # None on a witness
     note: str = ""  # one line for the operator: what the controller does now, or what blocks it
+    knows_version: int = FIRST_CLUSTER_VERSION  # the highest cluster version that its program knows
 
     @property
     def observation(self) -> MySQLObservation | None:

@@ -1,4 +1,4 @@
-"""The reasons why a committed command had no effect (rule R12)."""
+"""The reasons why a command had no effect (rule R12)."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ class Rejection(enum.StrEnum):
     ALREADY_INITIALIZED = "already-initialized"
     NOT_INITIALIZED = "not-initialized"
     WRONG_ENGINE = "wrong-engine"  # a command of another replication engine
+    NEEDS_UPGRADE = "needs-upgrade"  # a member still runs a raftctl that cannot read the command
     WRONG_PHASE = "wrong-phase"
     UNKNOWN_MEMBER = "unknown-member"
     NOT_ELIGIBLE = "not-eligible"  # the target cannot become primary, for example it is not in the sync set

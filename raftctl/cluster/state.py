@@ -143,6 +143,7 @@ class HistoryEntry(msgspec.Struct, frozen=True):
 
 
 HISTORY_LIMIT = 1000
+FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
 
 
 class ClusterState(msgspec.Struct, frozen=True):
@@ -184,6 +185,8 @@ class ClusterState(msgspec.Struct, frozen=True):
     settings_before: Settings | None = None  # the previous settings, for `raftctl config undo`
     paused: Pause | None = None
     history: tuple[HistoryEntry, ...] = ()
+    cluster_version: int = FIRST_CLUSTER_VERSION  # see `raftctl.cluster.versions`
+    raised_by: str = ""  # the version of raftctl that raised `cluster_version`
 
     @property
     def accounts(self) -> int:

@@ -113,6 +113,7 @@ def build_status(
         pause=_pause(state),
         failures_tolerated=failures_tolerated(state, rows, evidence.quorum),
         at_risk=_at_risk(evidence),
+        cluster_version=state.cluster_version if state else None,
     )
 
 

@@ -232,6 +232,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     pause: PauseInfo | None = None
     failures_tolerated: int = 0
     at_risk: AtRisk = AtRisk()
+    cluster_version: int | None = None  # rises once all members run a raftctl that knows a higher one
 
     @property
     def unasked(self) -> str:

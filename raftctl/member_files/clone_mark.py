@@ -9,8 +9,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.codec import from_json
 from raftctl.durable_file import sync_directory, write_durably
+from raftctl.formats import from_stored, to_stored
 
 FILE: Final = "rebuilding"
 
@@ -30,7 +30,7 @@ class Mark(msgspec.Struct, frozen=True):
 def load(directory: Path) -> Mark | None:
     """Return the record of an incomplete CLONE, or None. A damaged file counts as a record."""
     try:
-        return from_json((directory / FILE).read_bytes(), Mark)
+        return from_stored((directory / FILE).read_bytes(), Mark, name=str(directory / FILE))
     except FileNotFoundError:
         return None
     except msgspec.DecodeError:
@@ -39,7 +39,7 @@ def load(directory: Path) -> Mark | None:
 
 def save(directory: Path, mark: Mark) -> None:
     """Write the mark to disk. Raises OSError."""
-    write_durably(directory / FILE, msgspec.json.encode(mark))
+    write_durably(directory / FILE, to_stored(mark))
 
 
 def remove(directory: Path) -> None:

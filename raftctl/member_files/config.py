@@ -1,7 +1,8 @@
 """Read and write a controller's two files: `controller.yaml` and `secrets.json`.
 
 `raftctl bootstrap` creates them. Only the file's owner may read `secrets.json`.
-The operator's machine also has a `secrets.json`, in the same format."""
+The operator's machine also has a `secrets.json`, in the same format.
+Neither file names its format (`raftctl.formats`): raftctl 1.0.0 must read them, and it refuses unknown keys."""
 
 from __future__ import annotations
 
@@ -15,6 +16,7 @@ import yaml
 from raftctl.cluster.codec import first_look
 from raftctl.cluster.state import Engine, Member
 from raftctl.errors import EarlierFormatError, UsageError
+from raftctl.formats import require_readable
 from raftctl.inventory.yaml_file import parse_yaml, read_bytes
 from raftctl.secret import Secret, derive_password
 
@@ -127,6 +129,7 @@ def load_secrets(path: str | Path) -> Secrets:
 def parse_secrets(data: bytes, *, name: str) -> Secrets:
     """Parse `secrets.json`. `name` is for error messages. Raises UsageError."""
     try:
+        require_readable(msgspec.json.decode(data), name=name)
         with first_look:
             return msgspec.json.decode(data, type=Secrets, dec_hook=_secret_from_text)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -144,6 +147,7 @@ def dump_secrets(secrets: Secrets) -> bytes:
 def parse_config(data: bytes, *, name: str) -> ControllerConfig:
     """Parse `controller.yaml`. `name` is for error messages. Raises UsageError."""
     document = parse_yaml(data, name=name)
+    require_readable(document, name=name)
     match document:  # a witness of 0.1.0 would pass the validation, and then misread its Raft log
         case {"mysql": {"gate_seconds": _} | None, "secrets_file": str(path)} if path and "engine" not in document:
             raise EarlierFormatError(name)

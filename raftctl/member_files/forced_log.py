@@ -11,10 +11,11 @@ from pathlib import Path
 
 import msgspec
 
-from raftctl.cluster.apply import apply
-from raftctl.cluster.codec import pack, unpack
-from raftctl.cluster.commands import AnyCommand, ForceMembers
+from raftctl.cluster.apply import apply, apply_entry
+from raftctl.cluster.codec import pack
+from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.state import ClusterState
+from raftctl.cluster.versions import read_snapshot
 from raftctl.consensus.types import EntryKind
 from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError
@@ -67,10 +68,10 @@ def logged_state(config_path: Path) -> ClusterState:
 
 
 def _state_of(recovered: Recovered) -> ClusterState:
-    state = unpack(recovered.snapshot.data, ClusterState) if recovered.snapshot else ClusterState()
+    state = read_snapshot(recovered.snapshot.data) if recovered.snapshot else ClusterState()
     for entry in recovered.entries:
         if entry.kind is EntryKind.COMMAND:
-            state, _ = apply(state, unpack(entry.data, AnyCommand), entry.index)
+            state, _ = apply_entry(state, entry.data, entry.index)
     return state
 
 

@@ -15,6 +15,7 @@ import msgspec
 
 from raftctl.durable_file import write_durably
 from raftctl.errors import CorruptLogError
+from raftctl.formats import from_stored, to_stored
 from raftctl.raftnode.wal import FILE_NAME
 
 FILE: Final = "incarnation.json"
@@ -50,10 +51,10 @@ def read(directory: Path) -> CurrentIncarnation:
     """Return the id of the Raft log that this host uses. Raises CorruptLogError, OSError."""
     path = directory / FILE
     try:
-        return msgspec.json.decode(path.read_bytes(), type=CurrentIncarnation)
+        return from_stored(path.read_bytes(), CurrentIncarnation, name=str(path))
     except FileNotFoundError:
         return CurrentIncarnation()
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+    except msgspec.DecodeError as error:
         raise CorruptLogError(f"{path} is damaged: {error}", hint="copy it from another host of the cluster") from None
 
 
@@ -64,7 +65,7 @@ def log_directory(directory: Path, incarnation: int) -> Path:
 def adopt(directory: Path, incarnation: int, branch: str) -> None:
     """Make the controller use Raft log number `incarnation` from its next start. Raises OSError."""
     assert incarnation > current(directory), "incarnations only grow"
-    write_durably(directory / FILE, msgspec.json.encode(CurrentIncarnation(incarnation, branch)))
+    write_durably(directory / FILE, to_stored(CurrentIncarnation(incarnation, branch)))
 
 
 def join_with_empty_log(directory: Path, incarnation: int, branch: str) -> None:
@@ -79,7 +80,7 @@ def remember_log(directory: Path, owner: LogOwner) -> None:
     """Record that this host has a log, so that `require_log` notices if it is gone."""
     if _owner(directory) != owner:
         with contextlib.suppress(OSError):  # the file is optional: it only protects against a person's mistake
-            write_durably(directory / OWNER_FILE, msgspec.json.encode(owner))
+            write_durably(directory / OWNER_FILE, to_stored(owner))
 
 
 def require_log(directory: Path, owner: LogOwner) -> None:
@@ -96,7 +97,8 @@ def require_log(directory: Path, owner: LogOwner) -> None:
 
 
 def _owner(directory: Path) -> LogOwner | None:
+    path = directory / OWNER_FILE
     try:
-        return msgspec.json.decode((directory / OWNER_FILE).read_bytes(), type=LogOwner)
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+        return from_stored(path.read_bytes(), LogOwner, name=str(path))
+    except (OSError, msgspec.DecodeError):
         return None  # this file only protects against a person's mistake

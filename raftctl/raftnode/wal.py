@@ -17,12 +17,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, Self
 
+from raftctl import __version__
 from raftctl.consensus.types import Entry, HardState, Snapshot
 from raftctl.durable_file import sync_directory
 from raftctl.errors import CorruptLogError, RaftctlError
-from raftctl.raftnode.wal_records import Batch, FileHeader, Recovered, encode_record, read_log
+from raftctl.raftnode.wal_records import FORMAT_VERSION, Batch, FileHeader, Recovered, encode_record, read_log
 
-FORMAT_VERSION: Final = 1
 # The file grows in steps of this size. If a write does not change the file's size, fdatasync is faster:
 # it need not wait for the file system's journal.
 ALLOCATE_BYTES: Final = 256 << 10
@@ -42,7 +42,7 @@ class LogInUseError(RaftctlError):
 
 
 class LogIdentityError(RaftctlError):
-    """The log belongs to another node or cluster, or has another format."""
+    """The log belongs to another node or cluster."""
 
 
 class Wal:
@@ -73,7 +73,7 @@ class Wal:
         _make_directory(directory)
         lock_fd = _lock(directory)
         try:
-            wal = cls(directory, lock_fd, FileHeader(FORMAT_VERSION, cluster_id, node_id))
+            wal = cls(directory, lock_fd, FileHeader(FORMAT_VERSION, cluster_id, node_id, __version__))
             if not wal._path.exists():
                 wal._replace_file(Recovered())
                 return wal, Recovered()
@@ -195,8 +195,6 @@ class Wal:
 
     def _check_identity(self, found: FileHeader) -> None:
         mine = self._header
-        if found.version != mine.version:
-            raise LogIdentityError(f"{self._path} has format {found.version}, but this raftctl reads {mine.version}")
         if (found.cluster_id, found.node_id) != (mine.cluster_id, mine.node_id):
             raise LogIdentityError(
                 f"{self._path} belongs to node {found.node_id!r} of cluster {found.cluster_id!r}, "

@@ -24,19 +24,21 @@ from typing import Final, NamedTuple
 import msgspec
 
 from raftctl.consensus.types import Entry, HardState, Snapshot
-from raftctl.errors import CorruptLogError
+from raftctl.errors import CorruptLogError, LaterFormatError
 
+FORMAT_VERSION: Final = 1
 _MAGIC: Final = b"RWAL"
 _HEADER: Final = struct.Struct("<4sIIII")
 _SECTOR_BYTES: Final = 512
 
 
 class FileHeader(msgspec.Struct, frozen=True, array_like=True):
-    """The owner and format of a log."""
+    """The owner of a log, and the format of its records. Every release can read this first record."""
 
     version: int
     cluster_id: str
     node_id: str
+    written_by: str = ""  # the version of raftctl
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
@@ -79,9 +81,11 @@ class ReadLog(NamedTuple):
 
 
 def read_log(path: Path, data: bytes) -> ReadLog:
-    """Decode `data`, the content of the file at `path`. Raises CorruptLogError."""
+    """Decode `data`, the content of the file at `path`. Raises CorruptLogError, LaterFormatError."""
     scan = _Scan(path, data)
     header = scan.header()
+    if header.version > FORMAT_VERSION:
+        raise LaterFormatError(str(path), written_by=header.written_by, number=header.version)
     recovered = _replay(scan)
     return ReadLog(header, recovered, scan.crc, scan.offset)
 

@@ -25,7 +25,7 @@ import msgspec
 from raftctl.consensus.types import AnyMessage
 from raftctl.tls import Subject
 
-PROTOCOL_VERSION: Final = 3
+PROTOCOLS: Final = range(3, 4)  # those that this program speaks; two peers use the highest that both do
 MAX_FRAME_BYTES: Final = 16 << 20
 MAX_HANDSHAKE_BYTES: Final = 4096
 _LENGTH_BYTES: Final = 4
@@ -102,8 +102,14 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Hello(msgspec.Struct, frozen=True, array_like=True, tag="hello"):
-    version: int
+    oldest: int  # of the protocols that the sender speaks
     identity: Identity
+    newest: int = 0  # 0: only `oldest`. A reader ignores further fields, so they can be added here
+
+    @property
+    def protocol(self) -> int | None:
+        """The highest protocol that both the sender and this program speak."""
+        return max((p for p in PROTOCOLS if self.oldest <= p <= (self.newest or self.oldest)), default=None)
 
 
 class _Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
@@ -123,6 +129,7 @@ class DiallerHandshake:
     The dialler sends the first hello, once the certificate has proved that the other side is `peer`."""
 
     dialled: Final = True
+    protocol: int | None = None  # agreed on in `answer`
 
     def __init__(self, *, me: Identity, peer: Subject) -> None:
         self._me = me
@@ -149,6 +156,7 @@ class DiallerHandshake:
             )
         if (reason := _objection(self._me, reply, self._peer)) is not None:
             raise Refused(reason, _whose(self._peer, reply.identity.subject))
+        self.protocol = reply.protocol
         return b"", reply.identity
 
 
@@ -158,6 +166,7 @@ class AcceptorHandshake:
     The constructor takes a callback `is_peer`. It says whether a certificate belongs to a member of the cluster."""
 
     dialled: Final = False
+    protocol: int | None = None  # agreed on in `answer`
 
     def __init__(self, *, me: Identity, is_peer: Callable[[Subject], bool]) -> None:
         self._me = me
@@ -180,6 +189,7 @@ class AcceptorHandshake:
         if reason is not None:
             reply = frame(_encode(_Refused(reason, self._me.incarnation, self._me.branch)))
             raise Refused(reason, _whose(self._certified, hello.identity.subject), reply=reply)
+        self.protocol = hello.protocol
         return _hello(self._me), hello.identity
 
 
@@ -187,12 +197,12 @@ Handshake = DiallerHandshake | AcceptorHandshake
 
 
 def _hello(me: Identity) -> bytes:
-    return frame(_encode(_Hello(PROTOCOL_VERSION, me)))
+    return frame(_encode(_Hello(PROTOCOLS[0], me, PROTOCOLS[-1])))
 
 
 def _objection(me: Identity, hello: _Hello, certified: Subject | None) -> PeerRefusal | None:
     """Check the peer's first message, `hello`. Return the reason to refuse the peer, or None."""
-    if hello.version != PROTOCOL_VERSION:
+    if hello.protocol is None:
         return PeerRefusal.VERSION
     if hello.identity.subject != certified:
         return PeerRefusal.CERTIFICATE

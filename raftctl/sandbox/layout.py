@@ -15,6 +15,7 @@ import yaml
 
 from raftctl.cluster.state import Engine
 from raftctl.errors import UsageError
+from raftctl.formats import from_stored, to_stored
 from raftctl.inventory.yaml_file import parse_yaml
 from raftctl.sandbox.host import SOCKET_PATH_BYTES_MAX
 from raftctl.sandbox.mysqld import MySQLPlace
@@ -154,10 +155,10 @@ def exists(directory: Path) -> bool:
 def load(directory: Path) -> Layout:
     """Read the sandbox's layout. Raises UsageError if it is missing or unreadable."""
     try:
-        return msgspec.json.decode((directory / _FILE).read_bytes(), type=Layout)
+        return from_stored((directory / _FILE).read_bytes(), Layout, name=str(directory / _FILE))
     except FileNotFoundError:
         raise UsageError(f"{directory} is not a sandbox", hint=f"create it: `raftctl sandbox up {directory}`") from None
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+    except (OSError, msgspec.DecodeError) as error:
         why = error.strerror if isinstance(error, OSError) else f"the file is damaged ({error})"
         raise UsageError(f"cannot read {directory / _FILE}: {why}") from None
 
@@ -165,7 +166,7 @@ def load(directory: Path) -> Layout:
 def save(directory: Path, layout: Layout) -> None:
     """Save the layout atomically."""
     draft = directory / f".{_FILE}.tmp"
-    draft.write_bytes(msgspec.json.format(msgspec.json.encode(layout)))
+    draft.write_bytes(msgspec.json.format(to_stored(layout)))
     draft.replace(directory / _FILE)
 
 

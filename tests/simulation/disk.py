@@ -12,8 +12,7 @@ from collections import deque
 from pathlib import Path
 
 from raftctl.consensus.types import Entry, HardState, Snapshot
-from raftctl.raftnode.wal import FORMAT_VERSION
-from raftctl.raftnode.wal_records import Batch, FileHeader, encode_record, read_log
+from raftctl.raftnode.wal_records import FORMAT_VERSION, Batch, FileHeader, encode_record, read_log
 from raftctl.raftnode.wal_writer import Write, merge
 from tests.simulation.checks import require
 

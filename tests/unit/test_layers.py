@@ -12,7 +12,7 @@ import pytest
 
 PACKAGE = Path(__file__).resolve().parents[2] / "raftctl"
 
-# Every package (or module at the top) and the ones that it may import. Everybody may import `errors` and `secret`.
+# Every package (or module at the top) and the ones that it may import. Everybody may import those in EVERYBODY.
 MAY_IMPORT = {
     "consensus": {"consensus"},
     "raftnode": {"raftnode", "consensus", "tls", "durable_file", "listener"},
@@ -80,7 +80,7 @@ MAY_IMPORT = {
         "member_files",
     },
 }
-EVERYBODY = {"errors", "secret"}
+EVERYBODY = {"errors", "formats", "secret"}
 # The migrations stand above bootstrap. This one module of theirs stands below the controller, which uses it.
 OLD_NAMES = PACKAGE / "migrations" / "old_names.py"
 MAY_IMPORT["old_names"] = {"cluster", "hosts", "inventory", "member_files"}

@@ -16,7 +16,7 @@ from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.system import Platform, read_platform
 from raftctl.client.api import in_parallel
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
-from raftctl.errors import HostError, MySQLError, RaftctlError, UsageError
+from raftctl.errors import HostError, LaterFormatError, MySQLError, RaftctlError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -46,9 +46,10 @@ class HostFacts(msgspec.Struct, kw_only=True):
     ports_taken: tuple[str, ...] = ()  # raftctl's ports, if another program listens on them
     config: ControllerConfig | None = None
     config_error: str = ""
+    config_hint: str = ""
     secrets: Secrets | None = None  # the secrets that are installed for the controller
     has_log: bool = False  # a Raft log exists, so the controller has run before
-    restart_pending: bool = False  # an interrupted bootstrap has not restarted the controller yet
+    restart_pending: bool = False  # the running controller is older than its files, or of another release
     certificate: bytes = b""  # the controller's certificate; empty if there is none
     certificate_days_left: float | None = None
     authorities: bytes = b""  # the certificate authorities that the controller trusts
@@ -136,11 +137,15 @@ def _read_config(host: InventoryHost, machine: Host, found: HostFacts) -> None:
         data, secrets, pending, log_owner, certificate, authorities = map(machine.read_file, paths)
         config = parse_config(data, name=layout.config) if data is not None else None
     except (HostError, UsageError) as error:
-        found.config_error = _plain(error, host)
+        found.config_error, found.config_hint = _plain(error, host), error.hint
         return
     found.config, found.restart_pending = config, pending is not None
-    with contextlib.suppress(UsageError):  # bootstrap replaces a damaged file
+    try:
         found.secrets = parse_secrets(secrets, name=layout.secrets) if config and secrets else None
+    except LaterFormatError as error:
+        found.config_error, found.config_hint = str(error), error.hint
+    except UsageError:
+        found.secrets = None  # bootstrap replaces a damaged file
     found.has_log = log_owner is not None
     found.certificate, found.authorities = certificate or b"", authorities or b""
     found.certificate_days_left = days_left(without_chain(found.certificate), now=now)

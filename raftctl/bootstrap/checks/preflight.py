@@ -190,7 +190,7 @@ def _services(host: InventoryHost, found: HostFacts) -> Iterator[Finding]:
 def _ownership(host: InventoryHost, found: HostFacts, secrets: Secrets) -> Iterator[Finding]:
     """Report a host whose controller has an invalid configuration or another cluster's id."""
     if found.config_error:
-        yield failure(host.name, "controller", found.config_error, "fix or delete that file")
+        yield failure(host.name, "controller", found.config_error, found.config_hint or "fix or delete that file")
     elif found.config is not None and found.config.cluster_id != secrets.cluster_id:
         yield failure(
             host.name,

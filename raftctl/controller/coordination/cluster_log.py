@@ -8,10 +8,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from raftctl.cluster.apply import Outcome, apply
-from raftctl.cluster.codec import pack, unpack
-from raftctl.cluster.commands import AnyCommand
+from raftctl.cluster.apply import Outcome, apply_entry
+from raftctl.cluster.codec import pack
+from raftctl.cluster.commands import AnyCommand, RaiseVersion
+from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.versions import read_snapshot
 from raftctl.consensus.types import Entry
 from raftctl.raftnode.raft_node import RaftNode
 
@@ -39,10 +41,8 @@ class ClusterLog:
     def apply(self, entry: Entry) -> Outcome:
         """Apply a committed entry. Called by RaftNode.
 
-        An entry that cannot be decoded ends the process: a newer version wrote it, and this node must not disagree with
-        the others."""
-        command: AnyCommand = unpack(entry.data, AnyCommand)
-        state, outcome = apply(self.state, command, entry.index)
+        Raises LaterFormatError, which ends the process: this node must not disagree with the others."""
+        state, outcome = apply_entry(self.state, entry.data, entry.index)
         self.applied_index = entry.index
         self._become(state)
         return outcome
@@ -52,7 +52,7 @@ class ClusterLog:
 
     def load_snapshot(self, data: bytes) -> None:
         """Replace the state by a snapshot: at the start, or if this node is far behind."""
-        self._become(unpack(data, ClusterState))
+        self._become(read_snapshot(data))
 
     def _become(self, after: ClusterState) -> None:
         before, self.state = self.state, after
@@ -86,6 +86,8 @@ class ClusterLog:
 
         Raises NotLeader, ProposalLost or TimeoutError. After a TimeoutError, the command may still take effect."""
         assert self._raft is not None
+        if command.needs_version > self.state.cluster_version and not isinstance(command, RaiseVersion):
+            return Outcome(Rejection.NEEDS_UPGRADE)
         stamped = msgspec.structs.replace(command, at_ms=int(time.time() * 1000))
         outcome: Outcome = await self._raft.propose(pack(stamped), PROPOSE_TIMEOUT)
         return outcome

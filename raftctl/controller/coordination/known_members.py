@@ -15,11 +15,11 @@ from typing import Final
 import msgspec
 
 from raftctl.client.api import split_address
-from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.membership import what_is_wrong
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.durable_file import write_durably
+from raftctl.formats import from_stored, to_stored
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address
 
@@ -44,7 +44,7 @@ class MembersFile:
     def load(self) -> MemberList | None:
         """Return the saved list, None if there is no readable file."""
         try:
-            member_list: MemberList = from_json(self._path.read_bytes(), MemberList)
+            member_list = from_stored(self._path.read_bytes(), MemberList, name=str(self._path))
         except FileNotFoundError:
             return None
         except (OSError, msgspec.DecodeError) as error:
@@ -59,7 +59,7 @@ class MembersFile:
     def save(self, member_list: MemberList) -> None:
         """Save the list. A failure is only logged, because the file is rarely needed."""
         try:
-            write_durably(self._path, to_json(member_list))
+            write_durably(self._path, to_stored(member_list))
         except OSError as error:
             logger.warning("cannot write %s: %s", self._path, error)
 

@@ -26,6 +26,7 @@ from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import plan_request
+from raftctl.planner.versions import raise_version
 from raftctl.planner.view import ClusterView
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 
@@ -166,13 +167,13 @@ class Leader:
             if not self._current:
                 await self._raft.read_index(READ_SECONDS)
                 self._current = self._leads
-            state = self._log.state
-            verdict = rules_for(state.engine).decide(state, self.view())
+            state, view = self._log.state, self.view()
+            verdict = rules_for(state.engine).decide(state, view)
             await self._record_refusals(verdict.refusals)
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
-            if verdict.command is not None:
-                await self._propose(verdict.command)
+            if command := verdict.command or raise_version(state, view):
+                await self._propose(command)
             if verdict.successors:
                 self._raft.hand_over(verdict.successors)
         except (NotLeader, ProposalLost, TimeoutError) as error:

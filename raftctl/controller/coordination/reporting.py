@@ -11,6 +11,7 @@ from collections.abc import Callable
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLFacts
+from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
@@ -64,8 +65,8 @@ class Reporter:
         return self.known.members.keys() - {self.me}
 
     def _send(self, now: float) -> None:
-        report = self.report(next(self._seq))
-        report = msgspec.structs.replace(report, hears_primary=not self.leader.misses_primary())
+        report, hears = self.report(next(self._seq)), not self.leader.misses_primary()
+        report = msgspec.structs.replace(report, hears_primary=hears, knows_version=CLUSTER_VERSION)
         if self._repeats(report):
             return
         self.lease.asked(report.seq, now)

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import textwrap
 
+import msgspec
 import pytest
 import yaml
 from typer.testing import CliRunner
@@ -53,6 +54,17 @@ def test_table_of_a_healthy_cluster(orders, raftctl):
         db3     192.0.2.3:3306  data  replica  follower     5  0.0s         0  acks             -  api
     """)
     assert (done.stderr, done.returncode) == ("", 0)
+
+
+def test_mixed_versions_are_shown_and_are_no_problem(orders, raftctl):
+    answers = {name: msgspec.structs.replace(facts, version="1.0.0") for name, facts in healthy().items()}
+    answers["db2"] = msgspec.structs.replace(answers["db2"], version="1.1.0")
+    orders.serve(answers)
+    done = raftctl("status")
+    assert ("1.0.0 on db1, db3; 1.1.0 on db2" in done.stdout, done.returncode) == (True, 0)
+    shown = json.loads(raftctl("status", "-o", "json").stdout)
+    assert [member["raftctl_version"] for member in shown["members"]] == ["1.0.0", "1.1.0", "1.0.0"]
+    assert (shown["cluster_version"], shown["health"]) == (2, "ok")
 
 
 def test_narrow_table_drops_columns(orders, raftctl):

@@ -403,4 +403,5 @@ def test_rejection(expected: Rejection, state: ClusterState, command: c.AnyComma
 
 
 def test_every_rejection_is_tested() -> None:
-    assert {case[0] for case in REJECTIONS.values()} == set(Rejection)
+    before_the_log = {Rejection.NEEDS_UPGRADE}  # `apply` never sees such a command: tests/unit/test_versions.py
+    assert {case[0] for case in REJECTIONS.values()} == set(Rejection) - before_the_log

@@ -114,10 +114,26 @@ def test_a_mismatch_is_refused_by_the_acceptor(arguments: dict[str, Any], reason
 def test_a_later_protocol_version_is_refused_by_reason() -> None:
     acceptor = AcceptorHandshake(me=identity("db2"), is_peer=MEMBERS.__contains__)
     acceptor.begin(DB1)
-    hello = ["hello", 99, list(msgspec.structs.astuple(identity("db1"))), "a new field"]
+    hello = ["hello", 99, list(msgspec.structs.astuple(identity("db1"))), 100, "a new field"]
     with pytest.raises(Refused) as caught:
         acceptor.answer(msgspec.msgpack.encode(hello))
     assert caught.value.reason is PeerRefusal.VERSION
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours", "agreed"),
+    [((3,), range(3, 4), 3), ((3,), range(3, 6), 3), ((3, 9), range(3, 4), 3), ((2, 4), range(3, 6), 4)],
+)
+def test_peers_agree_on_the_highest_protocol_that_both_speak(theirs, ours, agreed, monkeypatch) -> None:
+    monkeypatch.setattr("raftctl.raftnode.wire.PROTOCOLS", ours)
+    hello = msgspec.msgpack.encode(["hello", theirs[0], msgspec.structs.astuple(identity("db1")), *theirs[1:]])
+    acceptor = AcceptorHandshake(me=identity("db2"), is_peer=MEMBERS.__contains__)
+    acceptor.begin(DB1)
+    [reply] = bodies(acceptor.answer(hello)[0])
+    dialler = DiallerHandshake(me=identity("db2"), peer=DB1)
+    dialler.answer(hello)
+    assert (acceptor.protocol, dialler.protocol) == (agreed, agreed)
+    assert msgspec.msgpack.decode(reply)[1] == 3, "raftctl 1.0.0 accepts nothing else here"
 
 
 @given(st.binary(max_size=300))

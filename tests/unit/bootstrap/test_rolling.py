@@ -1,0 +1,89 @@
+"""The order in which bootstrap changes running hosts, and when it stops."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl import __version__
+from raftctl.bootstrap import rolling
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import Pause
+from raftctl.cluster.status import build_status
+from raftctl.errors import RaftctlError
+from tests.support.member_facts import healthy, with_mysql_state, with_state
+
+
+class Hosts:
+    """The API of three controllers of an old release; db1 is the primary. `becomes` is a controller's new answer."""
+
+    def __init__(self, answers, becomes=lambda facts: facts):
+        self.members = answers["db1"].state.members
+        self.new = {name: becomes(replace(facts, version=__version__)) for name, facts in answers.items()}
+        self.answers = {name: replace(facts, version="1.0.0") for name, facts in answers.items()}
+        self.changed = []
+
+    def fetch(self, *_):
+        return build_status(members=self.members, answers=self.answers)
+
+    def fetch_all(self, *_):
+        return self.answers
+
+    def upgrade(self, monkeypatch, names=("db1", "db2", "db3")):
+        monkeypatch.setattr(
+            rolling, "restart_units", lambda host: self.answers.update({host.name: self.new[host.name]})
+        )
+        plans = [SimpleNamespace(host=SimpleNamespace(name=name, member=self.members[name])) for name in names]
+        rolling.change_in_turn(
+            self,
+            self.members,
+            plans,
+            set_up=lambda plan: self.changed.append(plan.host.name),
+            progress=lambda _: None,
+            timeout=0,
+        )
+
+
+def test_the_primary_comes_last(monkeypatch):
+    hosts = Hosts(healthy())
+    hosts.upgrade(monkeypatch)
+    assert hosts.changed == ["db2", "db3", "db1"]
+
+
+def test_a_controller_that_does_not_answer_comes_first(monkeypatch):
+    hosts = Hosts(healthy())
+    hosts.answers["db3"] = "connection refused"
+    hosts.upgrade(monkeypatch)
+    assert hosts.changed == ["db3", "db2", "db1"]
+
+
+def test_no_controller_stops_while_another_one_is_missing(monkeypatch):
+    hosts = Hosts(healthy())
+    hosts.answers["db3"] = "connection refused"
+    with pytest.raises(RaftctlError):
+        hosts.upgrade(monkeypatch, ("db1", "db2"))
+    assert hosts.changed == []
+
+
+@pytest.mark.parametrize(
+    "becomes",
+    [
+        lambda _: "connection refused",
+        lambda facts: replace(facts, version="1.0.0"),
+        lambda facts: with_mysql_state(facts, MySQLState.UNRESPONSIVE),
+    ],
+    ids=["does not start", "is still the old program", "cannot reach its mysqld"],
+)
+def test_a_release_that_fails_on_the_first_host_reaches_no_other(becomes, monkeypatch):
+    hosts = Hosts(healthy(), becomes)
+    with pytest.raises(RaftctlError):
+        hosts.upgrade(monkeypatch)
+    assert hosts.changed == ["db2"]
+
+
+def test_an_issue_from_before_does_not_stop_the_upgrade(monkeypatch):
+    hosts = Hosts(with_state(healthy(), paused=Pause("upgrade", "ann", 0)))
+    hosts.upgrade(monkeypatch)
+    assert hosts.changed == ["db2", "db3", "db1"]

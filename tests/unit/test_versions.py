@@ -1,0 +1,146 @@
+"""The cluster version, and what a program does with the files of a later one."""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from raftctl import __version__
+from raftctl.bootstrap.existing_cluster import newest_state
+from raftctl.cluster import commands as c
+from raftctl.cluster.apply import apply
+from raftctl.cluster.codec import pack, unpack
+from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.state import MemberRole, Phase
+from raftctl.cluster.versions import CLUSTER_VERSION
+from raftctl.consensus.types import Entry, EntryKind
+from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.known_members import MemberList, MembersFile
+from raftctl.errors import LaterFormatError
+from raftctl.formats import FORMAT
+from raftctl.member_files import clone_mark, config, incarnation
+from raftctl.planner.versions import raise_version
+from raftctl.raftnode.wal import Wal
+from raftctl.raftnode.wal_records import FORMAT_VERSION, encode_record, read_log
+from raftctl.sandbox import layout
+from tests.support.member_facts import healthy, with_state
+from tests.support.planner_builders import a_member, a_report, a_state, a_view
+
+NEXT = CLUSTER_VERSION + 1
+STATE = a_state(
+    members=[a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)], cluster_version=CLUSTER_VERSION
+)
+RAISE = c.RaiseVersion(based_on=STATE.version, version=NEXT, program="9.1.0")
+
+
+def decided(knows, *, state=STATE, **view):
+    reports = [replace(a_report(name, state=state), knows_version=number) for name, number in knows.items()]
+    return raise_version(state, a_view(state, reports=reports, **view))
+
+
+def test_the_version_rises_to_the_lowest_that_the_members_know():
+    command = decided({"db1": NEXT + 1, "db2": NEXT, "w1": NEXT + 2})
+    state, _ = apply(STATE, command, 1)
+    assert (state.cluster_version, state.raised_by) == (NEXT, __version__)
+    assert decided(dict.fromkeys(STATE.members, NEXT), state=state) is None
+
+
+@pytest.mark.parametrize("member", STATE.members)
+def test_one_old_or_silent_member_keeps_the_version(member):
+    upgraded = dict.fromkeys(STATE.members, NEXT)
+    assert decided(upgraded | {member: CLUSTER_VERSION}) is None
+    assert decided(upgraded, missing=[member]) is None
+    assert decided(upgraded, ages={member: 60.0}) is None
+
+
+def test_the_version_does_not_rise_during_a_change_of_primary():
+    assert decided(dict.fromkeys(STATE.members, NEXT), state=replace(STATE, phase=Phase.FAILOVER)) is None
+
+
+def test_the_version_never_falls_and_does_not_rise_past_a_new_member():
+    assert apply(STATE, replace(RAISE, version=CLUSTER_VERSION - 1), 1)[1].rejection is Rejection.NOTHING_TO_DO
+    added, _ = apply(STATE, c.AddMember(based_on=STATE.version, member=replace(a_member("db4"), uid="u4")), 1)
+    assert "db4" in added.members
+    assert apply(added, RAISE, 2)[1].rejection is Rejection.STALE
+
+
+class Later(c.PauseFailover, frozen=True, kw_only=True, tag="later"):
+    @property
+    def needs_version(self):
+        return NEXT
+
+
+class Proposals(list):
+    async def propose(self, data, timeout):
+        self.append(unpack(data, dict)["command"])
+
+
+async def test_a_command_of_a_later_version_reaches_the_log_only_after_the_rise():
+    log, proposed = ClusterLog(), Proposals()
+    log.attach(proposed)
+    log.state = STATE
+    assert (await log.propose(Later(reason=""))).rejection is Rejection.NEEDS_UPGRADE
+    await log.propose(RAISE)
+    log.state = replace(STATE, cluster_version=NEXT)
+    await log.propose(Later(reason=""))
+    assert proposed == ["raise-version", "later"]
+
+
+def test_a_program_that_is_too_old_stops_at_the_rise_and_names_the_release():
+    log = ClusterLog()
+    log.state = STATE
+    assert log.apply(Entry(1, 1, EntryKind.COMMAND, pack(replace(RAISE, based_on=0)))).rejection is Rejection.STALE
+    with pytest.raises(LaterFormatError, match=r"raftctl 9\.1\.0"):
+        log.apply(Entry(2, 1, EntryKind.COMMAND, pack(RAISE)))
+    with pytest.raises(LaterFormatError, match=r"raftctl 9\.1\.0"):
+        log.load_snapshot(pack({"phase": "a new phase", "cluster_version": NEXT, "raised_by": "9.1.0"}))
+    assert log.state == STATE
+
+
+def test_a_program_that_is_too_old_changes_no_host():
+    with pytest.raises(LaterFormatError):
+        newest_state(with_state(healthy(), cluster_version=NEXT).values())
+
+
+READERS = {
+    "controller.yaml": lambda directory: config.load(directory / "controller.yaml"),
+    "secrets.json": lambda directory: config.load_secrets(directory / "secrets.json"),
+    "incarnation.json": incarnation.read,
+    "log.json": lambda directory: incarnation.require_log(directory, incarnation.LogOwner(1, "")),
+    "members.json": lambda directory: MembersFile(directory).load(),
+    "rebuilding": clone_mark.load,
+    "sandbox.json": layout.load,
+}
+
+
+@pytest.mark.parametrize("name", READERS)
+def test_a_file_of_a_later_format_names_its_writer(name, tmp_path):
+    (tmp_path / name).touch(mode=0o600)
+    (tmp_path / name).write_text(json.dumps({"new": 1, "format": FORMAT + 1, "written_by": "9.1.0"}))
+    with pytest.raises(LaterFormatError, match=rf"{name} .*raftctl 9\.1\.0"):
+        READERS[name](tmp_path)
+
+
+def test_files_name_their_format(tmp_path):
+    incarnation.adopt(tmp_path, 2, "b")
+    incarnation.remember_log(tmp_path, incarnation.LogOwner(2, ""))
+    clone_mark.save(tmp_path, clone_mark.Mark("db1"))
+    MembersFile(tmp_path).save(MemberList(1, {}))
+    found = [json.loads(path.read_text()) for path in tmp_path.iterdir()]
+    assert [(one["format"], one["written_by"]) for one in found] == [(FORMAT, __version__)] * 4
+
+
+def test_a_raft_log_of_a_later_format_is_not_called_damaged(tmp_path):
+    wal, _ = Wal.open(tmp_path, cluster_id="c", node_id="db1")
+    wal.close()
+    header = read_log(wal.path, wal.path.read_bytes()).header
+    assert header.written_by == __version__
+    later = msgspec.structs.replace(header, version=FORMAT_VERSION + 1, written_by="9.1.0")
+    content = encode_record(later, 0)[0] + b"records of another kind"
+    wal.path.write_bytes(content)
+    with pytest.raises(LaterFormatError, match=r"raftctl 9\.1\.0"):
+        Wal.open(tmp_path, cluster_id="c", node_id="db1")
+    assert wal.path.read_bytes() == content
