@@ -26,7 +26,6 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER"):
 cluster.prepare = functools.partial(cluster.prepare, overrides={"replica_parallel_workers": "4"})
 
 FAST_DIRECTORIES = {"unit", "scenarios", "simulation", "compatibility"}
-CORE_FILES = {"test_migrate_sandbox.py", "test_migration.py"}  # they run earlier releases
 _FAILED = pytest.StashKey[bool]()
 _cluster_fixtures: dict[pytest.FixtureDef[object], pytest.FixtureRequest] = {}
 
@@ -36,8 +35,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark the fast tests. Keep the others of a file on one worker, because they may share a cluster."""
     for item in items:
         directory = item.nodeid.removeprefix("tests/").partition("/")[0]
-        if item.path.name in CORE_FILES and directory in ("compatibility", "containers"):
-            item.add_marker("core")
         if directory in FAST_DIRECTORIES and not item.get_closest_marker("core"):
             item.add_marker("fast")
         else:

@@ -18,13 +18,14 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.mysql.client import Endpoint, unverified_tls
 from raftctl.sandbox import layout
 from raftctl.sandbox.cluster import Target, open_sandbox
+from tests.support.cluster_logs import watched_sandbox
 from tests.support.program import run_program
 from tests.support.releases import Release
 from tests.support.sandboxes import query
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
+pytestmark = [pytest.mark.mysql, pytest.mark.core, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
 
 
 @contextlib.contextmanager
@@ -32,11 +33,12 @@ def made_by(release: Release, *flags: str) -> Iterator[Stage]:
     with tempfile.TemporaryDirectory(prefix="rc-") as parent:  # a unix socket's path must stay short
         directory = Path(parent, "s")
         try:
-            release.run("sandbox", "up", str(directory), *flags)
-            sandbox = open_sandbox(directory)
-            login = read_option_file(sandbox.option_file)
-            endpoint = Endpoint(user=login.user, password=login.password, tls=unverified_tls())
-            yield Stage(sandbox, open_cluster(Options(inventory=sandbox.inventory)), login.database, endpoint)
+            with watched_sandbox(directory):
+                release.run("sandbox", "up", str(directory), *flags)
+                sandbox = open_sandbox(directory)
+                login = read_option_file(sandbox.option_file)
+                endpoint = Endpoint(user=login.user, password=login.password, tls=unverified_tls())
+                yield Stage(sandbox, open_cluster(Options(inventory=sandbox.inventory)), login.database, endpoint)
         finally:
             if layout.exists(directory):
                 open_sandbox(directory).down(purge=True)
