@@ -22,7 +22,7 @@ from tests.support.cluster_logs import watched_sandbox
 from tests.support.program import run_program
 from tests.support.releases import Release
 from tests.support.sandboxes import query
-from tests.support.stage import Stage
+from tests.support.stage import CALM, Stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.core, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
@@ -61,7 +61,7 @@ def fails_over(stage: Stage) -> None:
 
 def test_running_sandbox_of_0_1_0_keeps_data_settings_history_and_certificates(tmp_path: Path) -> None:
     release = Release("0.1.0", tmp_path)
-    shape = ("--nodes", "2", "--witnesses", "1", "--set", "durability_policy=available")
+    shape = ("--nodes", "2", "--witnesses", "1", "--set", "durability_policy=available", "--set", *CALM)
     with made_by(release, *shape) as stage:
         sandbox = stage.sandbox
 

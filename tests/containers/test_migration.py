@@ -29,6 +29,8 @@ def interrupt(step: str) -> None:
 def test_cluster_of_0_1_0_is_migrated_without_a_lost_write_or_a_restart_of_mysqld(tmp_path: Path) -> None:
     release = Release("0.1.0", tmp_path)
     with container_hosts(tmp_path, subnet="10.213.91") as hosts:
+        for name in NAMES:
+            hosts.wait_for_units(name, "mysql")
         release.run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=600)
         stage = hosts.stage()
         primary = stage.healthy_primary()
