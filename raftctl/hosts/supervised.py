@@ -10,9 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from raftctl.errors import HostError
-from raftctl.hosts.services import Unit, remaining
-
-_POLL_S = 0.01
+from raftctl.hosts.services import Unit, pause, remaining
 
 
 class SupervisorServices:
@@ -29,7 +27,7 @@ class SupervisorServices:
         self._ask(deadline, "stop", unit)
         # Wait for the stop command too, as systemd does. Otherwise it could stop a unit that was started again.
         while (status := self._status(deadline, unit))["active"] or status["stopping"]:
-            self._pause(deadline, f"{unit} did not stop")
+            pause(deadline, f"{unit} did not stop in time")
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
         deadline = time.monotonic() + timeout
@@ -37,7 +35,7 @@ class SupervisorServices:
         if pid is None or signal_number != signal.SIGKILL:
             return
         while self._status(deadline, unit)["pid"] == pid:
-            self._pause(deadline, f"{unit} did not end after SIGKILL")
+            pause(deadline, f"{unit} did not end after SIGKILL in time")
 
     def is_active(self, unit: Unit, *, timeout: float) -> bool:
         return bool(self._status(time.monotonic() + timeout, unit)["active"])
@@ -77,8 +75,3 @@ class SupervisorServices:
         if not answer["ok"]:
             raise HostError(str(answer["error"]))
         return dict(answer)
-
-    def _pause(self, deadline: float, complaint: str) -> None:
-        if time.monotonic() >= deadline:
-            raise HostError(f"{complaint} in time")
-        time.sleep(_POLL_S)

@@ -16,7 +16,7 @@ from typing import Final
 
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
-from raftctl.hosts.services import Unit, remaining
+from raftctl.hosts.services import Unit, pause, remaining
 
 # Not /etc/systemd/system: `systemctl mask --runtime` has no effect on units there.
 UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
@@ -100,9 +100,7 @@ class SystemdServices:
         if signal_number != signal.SIGKILL:
             return
         while self.main_pid(unit, timeout=remaining(deadline)) == pid:
-            if time.monotonic() >= deadline:
-                raise HostError(f"{unit} still runs after SIGKILL")
-            time.sleep(_POLL_SECONDS)
+            pause(deadline, f"{unit} still runs after SIGKILL", seconds=_POLL_SECONDS)
 
     def is_active(self, unit: Unit, *, timeout: float) -> bool:
         return self.main_pid(unit, timeout=timeout) is not None

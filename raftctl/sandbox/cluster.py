@@ -17,7 +17,7 @@ from typing import Any
 from raftctl.bootstrap.install.units import NICE
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
-from raftctl.hosts.services import Unit
+from raftctl.hosts.services import Unit, pause
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.relations import even_number
 from raftctl.mysql.profile import profile_for
@@ -101,9 +101,7 @@ class Sandbox(AnySandbox):
         place = self.layout.place(self.directory, member)
         deadline = time.monotonic() + _MYSQLD_START_S
         while not greets(place.socket):
-            if time.monotonic() > deadline:
-                raise HostError(f"mysqld of {member.name} does not start", hint=f"see {place.error_log}")
-            time.sleep(_POLL_S)
+            pause(deadline, f"mysqld of {member.name} does not start", hint=f"see {place.error_log}", seconds=_POLL_S)
 
     def down(self, *, purge: bool) -> None:
         on_all(lambda name: self.host(name).power_off(timeout=KILL_S), self.layout.names)
@@ -130,12 +128,8 @@ class Sandbox(AnySandbox):
         ports = (member.mysql_port, member.admin_port, member.raft_port, member.api_port)
         deadline = time.monotonic() + _PORTS_S  # a process that was just killed may still be closing its sockets
         while taken := [port for port in ports if not is_free(port)]:
-            if time.monotonic() > deadline:
-                raise HostError(
-                    f"port {taken[0]} of {member.name} is in use by a process that does not belong to this sandbox",
-                    hint="end that process, or create a new sandbox, which chooses other ports",
-                )
-            time.sleep(_POLL_S)
+            what = f"port {taken[0]} of {member.name} is in use by a process that does not belong to this sandbox"
+            pause(deadline, what, hint="end that process, or create a new sandbox, which chooses other ports")
 
     def _require_network(self) -> NamespaceNetwork:
         if self._network is None:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.client.waiting import on_all
-from raftctl.errors import HostError
+from raftctl.hosts.services import pause
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_S, AnySandbox, MemberHost
 from raftctl.sandbox.containers import ContainerHost, DockerEngine
@@ -65,12 +65,8 @@ class ContainerSandbox(AnySandbox):
         deadline = time.monotonic() + _START_S
         # One at a time: `is-active` succeeds if any of the given units runs.
         while any(host.attempt(["systemctl", "is-active", unit]).status for unit in units):
-            if time.monotonic() > deadline:
-                raise HostError(
-                    f"{host.name} does not start: {' or '.join(units)} is not running after {_START_S:.0f} s",
-                    hint=f"see `docker exec {host.container} journalctl -b`",
-                )
-            time.sleep(_POLL_S)
+            what = f"{host.name} does not start: {' or '.join(units)} is not running after {_START_S:.0f} s"
+            pause(deadline, what, hint=f"see `docker exec {host.container} journalctl -b`", seconds=_POLL_S)
 
     def _key(self, suffix: str = "") -> Path:
         return self.directory / f"{KEY_FILE}{suffix}"

@@ -19,14 +19,12 @@ from pathlib import Path
 from typing import Any
 
 import raftctl.sandbox.supervisor
-from raftctl.errors import HostError
 from raftctl.hosts.held_process import HeldProcess
-from raftctl.hosts.services import Unit
+from raftctl.hosts.services import Unit, pause
 from raftctl.hosts.supervised import SupervisorServices
 
 _MARK = "RAFTCTL_SANDBOX_HOST"
 _STOPPED, _ENDED = ("T", "t"), ("Z", "X")  # states in proc(5)
-_POLL_S = 0.01
 SOCKET_PATH_BYTES_MAX = 107  # sun_path of unix(7), less the final zero byte
 
 
@@ -108,12 +106,8 @@ class SandboxHost:
                 check=True,
             )
         while not self.is_on():
-            if time.monotonic() > deadline:
-                last = self._log.read_text(errors="replace").splitlines()[-1:]
-                raise HostError(
-                    f"host {self.name} does not start: {''.join(last) or 'no output'}", hint=f"see {self._log}"
-                )
-            time.sleep(_POLL_S)
+            last = "".join(self._log.read_text(errors="replace").splitlines()[-1:]) or "no output"
+            pause(deadline, f"host {self.name} does not start: {last}", hint=f"see {self._log}")
 
     def power_off(self, *, timeout: float) -> None:
         """Send SIGKILL to all processes of the host and wait until their ports and locks are free."""
@@ -125,7 +119,7 @@ class SandboxHost:
             for process in held:
                 process.send(signal.SIGKILL)
                 dying[process.pid] = process
-            _pause(deadline, f"processes of {self.name} survive SIGKILL: pid {', '.join(str(p.pid) for p in held)}")
+            pause(deadline, f"processes of {self.name} survive SIGKILL: pid {', '.join(str(p.pid) for p in held)}")
         # Wait for each one: a dying process loses its environment, so `_held` misses it while its files are still open.
         for process in dying.values():
             process.kill(timeout=max(0.0, deadline - time.monotonic()))
@@ -136,7 +130,7 @@ class SandboxHost:
         while running := [process for process in self._held() if _state(process.pid)[0] not in _STOPPED]:
             for process in running:
                 process.send(signal.SIGSTOP)
-            _pause(deadline, f"processes of {self.name} do not freeze: pid {', '.join(str(p.pid) for p in running)}")
+            pause(deadline, f"processes of {self.name} do not freeze: pid {', '.join(str(p.pid) for p in running)}")
 
     def thaw(self) -> None:
         for process in self._held():
@@ -173,7 +167,7 @@ def wait_stopped(pid: int, *, timeout: float) -> None:
     Raises HostError after `timeout` seconds."""
     deadline = time.monotonic() + timeout
     while _state(pid)[0] not in (*_STOPPED, *_ENDED):
-        _pause(deadline, f"process {pid} does not stop")
+        pause(deadline, f"process {pid} does not stop")
 
 
 def _state(pid: int) -> tuple[str, int]:
@@ -185,9 +179,3 @@ def _state(pid: int) -> tuple[str, int]:
     except OSError:
         return "X", 0
     return fields[0], int(fields[19])
-
-
-def _pause(deadline: float, complaint: str) -> None:
-    if time.monotonic() >= deadline:
-        raise HostError(complaint)
-    time.sleep(_POLL_S)
