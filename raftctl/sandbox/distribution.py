@@ -57,13 +57,10 @@ class MySQLDistribution(msgspec.Struct, frozen=True):
     def initialize(self, datadir: Path) -> None:
         """Create a new data directory with mode 0700. The only account is root@localhost without a password.
 
-        Raises HostError if the directory is not empty or mysqld cannot initialise it."""
+        Raises HostError if the directory is not empty."""
         datadir.mkdir(mode=0o700, parents=True, exist_ok=True)
         if any(datadir.iterdir()):
             raise HostError(f"{datadir} is not empty", hint="choose another directory, or remove it first")
-        if not self.template:
-            _initialize_with_mysqld(self, datadir)
-            return
         shutil.copytree(self.template, datadir, dirs_exist_ok=True, symlinks=True)
         datadir.chmod(0o700)
 
@@ -279,11 +276,10 @@ def _locked(path: Path, progress: Progress) -> Iterator[None]:
 def _new_entry(entry: Path) -> Iterator[Path]:
     """Yield a temporary directory in which the caller builds a cache entry.
 
-    If the `with` block succeeds and the directory is not empty, it is renamed to `entry`. Otherwise it is removed."""
+    If the `with` block succeeds, the directory is renamed to `entry`. Otherwise it is removed."""
     building = Path(tempfile.mkdtemp(prefix=".building-", dir=entry.parent))
     try:
         yield building
-        if any(building.iterdir()):
-            building.rename(entry)
+        building.rename(entry)
     finally:
         shutil.rmtree(building, ignore_errors=True)

@@ -61,8 +61,6 @@ class SupervisedUnit:
         self._wanted = False
         self._started_at = 0.0
         self._delay_s = _RESTART_DELAY_S
-        self._last_exit: int | None = None
-        self._restarts = 0
         self.masked = False
         self.restart_at: float | None = None
 
@@ -110,12 +108,7 @@ class SupervisedUnit:
             "active": running,
             "pid": self._process.pid if self._process and running else None,
             "configured": self.may_start(),
-            "pre_start": self._in_pre_start,
             "stopping": self._stopper is not None,
-            "masked": self.masked,
-            "restarting": self.restart_at is not None,
-            "restarts": self._restarts,
-            "last_exit": self._last_exit,
         }
 
     def _begin(self) -> None:
@@ -167,7 +160,6 @@ class SupervisedUnit:
         if in_pre_start and status == 0 and self._wanted and not self.masked:
             self._spawn(self._spec["argv"])
             return
-        self._last_exit = status
         clean = status == 0 or -status in _CLEAN_SIGNALS
         if self._wanted and not self.masked and (not clean or self._spec.get("restart") == "always"):
             self._schedule_restart(at_once=status == _MYSQLD_WANTS_RESTART)
@@ -180,7 +172,6 @@ class SupervisedUnit:
 
     def restart_if_due(self, now: float) -> None:
         if self.restart_at is not None and now >= self.restart_at:
-            self._restarts += 1
             self._begin()
 
 
