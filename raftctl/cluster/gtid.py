@@ -87,20 +87,13 @@ class GTIDSet:
         return self._from_spans({s: _subtract(own, other._spans.get(s, ())) for s, own in self._spans.items()})
 
     def __and__(self, other: GTIDSet) -> GTIDSet:
-        shared = self._spans.keys() & other._spans.keys()
-        return self._from_spans({s: _intersect(self._spans[s], other._spans[s]) for s in shared})
+        return self - (self - other)
 
     def __le__(self, other: GTIDSet) -> bool:
         return all(_within(own, other._spans.get(source, ())) for source, own in self._spans.items())
 
     def __lt__(self, other: GTIDSet) -> bool:
         return self != other and self <= other
-
-    def __ge__(self, other: GTIDSet) -> bool:
-        return other <= self
-
-    def __gt__(self, other: GTIDSet) -> bool:
-        return other < self
 
     def __eq__(self, other: object) -> bool:
         return self._spans == other._spans if isinstance(other, GTIDSet) else NotImplemented
@@ -227,20 +220,6 @@ def _subtract(minuend: _Spans, subtrahend: _Spans) -> _Spans:
         if first < end:
             result.append((first, end))
         at = max(at, probe - 1)  # the last subtracted span may also overlap the next span of `minuend`
-    return tuple(result)
-
-
-def _intersect(left: _Spans, right: _Spans) -> _Spans:
-    result: list[tuple[int, int]] = []
-    i = j = 0
-    while i < len(left) and j < len(right):
-        first, end = max(left[i][0], right[j][0]), min(left[i][1], right[j][1])
-        if first < end:
-            result.append((first, end))
-        if left[i][1] <= right[j][1]:
-            i += 1
-        else:
-            j += 1
     return tuple(result)
 
 
