@@ -50,7 +50,7 @@ def _document(listed: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _encrypted(value: dict[str, Any]) -> Any:
-    return VaultText(value["__ansible_vault"]) if "__ansible_vault" in value else value
+    return VaultText() if "__ansible_vault" in value else value
 
 
 def _ask_ansible(path: Path) -> bytes:

@@ -7,6 +7,7 @@ groups on the same level, the later name in the alphabet wins. Only one value is
 from __future__ import annotations
 
 import itertools
+import math
 import re
 import string
 from collections.abc import Iterator, Mapping
@@ -60,17 +61,6 @@ class GroupTree:
         """Return the hosts of the group and its subgroups, in the order of the file."""
         return list(self._hosts[group])
 
-    def descendants(self, group: str) -> list[str]:
-        """Return the group and all groups below it."""
-        found = {group: None}
-        queue = [group]
-        while queue:
-            for child in self.groups[queue.pop(0)].children:
-                if child not in found:
-                    found[child] = None
-                    queue.append(child)
-        return list(found)
-
     def variables_of(self, host: str) -> dict[str, Origin]:
         """Return the host's variables, each with the place where its value is defined."""
         above = [group for name, group in self.groups.items() if host in self._hosts[name]]
@@ -84,10 +74,11 @@ class GroupTree:
         return result
 
     def _collect(self, group: str) -> dict[str, None]:
-        found: dict[str, None] = {}
-        for name in self.descendants(group):
-            found.update(dict.fromkeys(self.groups[name].hosts))
-        return found
+        """Return the hosts of the group and of all groups below it, level by level."""
+        names = [group]
+        for name in names:  # the list grows meanwhile
+            names += [child for child in self.groups[name].children if child not in names]
+        return dict.fromkeys(host for name in names for host in self.groups[name].hosts)
 
     def _read(self, name: str, body: Any, above: tuple[str, ...]) -> None:
         path = (*above, name)
@@ -142,10 +133,7 @@ def expand(pattern: str, path: tuple[str, ...]) -> list[str]:
         parts += [[pattern[end : match.start()]], list(_range(match, pattern, path))]
         end = match.end()
     parts.append([pattern[end:]])
-    total = 1
-    for part in parts:
-        total *= len(part)
-    if total > HOSTS_MAX:
+    if math.prod(map(len, parts)) > HOSTS_MAX:
         fault((*path, pattern), f"expands to more than {HOSTS_MAX} hosts")
     return ["".join(pieces) for pieces in itertools.product(*parts)]
 

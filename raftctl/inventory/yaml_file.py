@@ -19,11 +19,6 @@ SIZE_MAX = 1 << 20  # bytes; the pure Python parser reads about 100 kB per secon
 class VaultText:
     """A value encrypted by Ansible Vault (`!vault |`). raftctl does not decrypt it."""
 
-    __slots__ = ("text",)
-
-    def __init__(self, text: str) -> None:
-        self.text = text
-
     def __repr__(self) -> str:
         return "<encrypted by Ansible Vault>"
 
@@ -57,13 +52,9 @@ def _text(loader: _Loader, node: yaml.ScalarNode) -> str:
     return str(loader.construct_scalar(node))
 
 
-def _vault_text(loader: _Loader, node: yaml.ScalarNode) -> VaultText:
-    return VaultText(_text(loader, node))
-
-
 _Loader.add_constructor("tag:yaml.org,2002:map", _mapping)
 _Loader.add_constructor("!unsafe", _text)  # in Ansible: "contains no template"
-_Loader.add_constructor("!vault", _vault_text)
+_Loader.add_constructor("!vault", lambda _loader, _node: VaultText())
 # No setting is a date, so `2026-01-01` stays a string.
 _Loader.yaml_implicit_resolvers = {
     first: [(tag, pattern) for tag, pattern in resolvers if not tag.endswith(":timestamp")]
