@@ -14,10 +14,8 @@ https://dev.mysql.com/doc/refman/8.4/en/performance-schema-metadata-locks-table.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from raftctl.mysql.client import Connection
-from raftctl.mysql.sessions import kill, kill_query
+from raftctl.mysql.sessions import kill
 
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). MySQL refuses all other queries
 # while a group changes its primary, and this query must find the clients that block that change.
@@ -74,14 +72,14 @@ def free_applier(conn: Connection, *, timeout: float) -> list[str]:
     """Kill the client sessions that block the applier now, and return their accounts.
 
     Their transactions are rolled back. `timeout` applies to each statement. Raises MySQLError."""
-    return _end(conn, _OF_THE_APPLIER, kill, timeout)
+    return _end(conn, _OF_THE_APPLIER, timeout)
 
 
 def free_accounts(conn: Connection, *, timeout: float) -> list[str]:
     """Kill the sessions (usually backups) that block account changes. Return their accounts.
 
     `timeout` applies to each statement. Raises MySQLError."""
-    return _end(conn, _OF_ACCOUNTS, kill, timeout)
+    return _end(conn, _OF_ACCOUNTS, timeout)
 
 
 def end_queries(conn: Connection, *, timeout: float) -> list[str]:
@@ -89,7 +87,7 @@ def end_queries(conn: Connection, *, timeout: float) -> list[str]:
 
     The sessions stay open. Call this only while no commit is in progress on the server. `timeout` applies to each
     statement that this function sends. Raises MySQLError."""
-    return _end(conn, _QUERIES, kill_query, timeout, only=_RUNNING)
+    return _end(conn, _QUERIES, timeout, only_queries=True)
 
 
 def free_writers(conn: Connection, *, timeout: float) -> list[str]:
@@ -97,14 +95,13 @@ def free_writers(conn: Connection, *, timeout: float) -> list[str]:
 
     Returns the accounts of these clients. Other statements and commits continue. `timeout` applies to each statement.
     Raises MySQLError."""
-    holders = _end(conn, _TABLE_LOCKS, kill, timeout)
-    return sorted({*holders, *_end(conn, _WAITING_THEMSELVES, kill_query, timeout, only=_RUNNING)})
+    holders = _end(conn, _TABLE_LOCKS, timeout)
+    return sorted({*holders, *_end(conn, _WAITING_THEMSELVES, timeout, only_queries=True)})
 
 
-def _end(
-    conn: Connection, blocking: str, end: Callable[[Connection, int], None], timeout: float, *, only: str = ""
-) -> list[str]:
+def _end(conn: Connection, blocking: str, timeout: float, *, only_queries: bool = False) -> list[str]:
+    only = _RUNNING if only_queries else ""
     rows = conn.query(_CLIENTS.format(blocking=blocking, only=only), (conn.endpoint.user,), timeout=timeout)
     for row in rows:
-        end(conn, row["id"])
+        kill(conn, row["id"], only_query=only_queries)
     return sorted({row["account"] for row in rows})

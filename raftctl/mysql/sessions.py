@@ -80,19 +80,10 @@ def end_sessions(conn: Connection, remaining: Callable[[], frozenset[int]], *, t
     return found
 
 
-def kill(conn: Connection, session: int) -> None:
-    """End a session. Does nothing if it is already gone."""
-    _kill(conn, "KILL %s", session)
-
-
-def kill_query(conn: Connection, session: int) -> None:
-    """End a session's running statement. Does nothing if the session is gone."""
-    _kill(conn, "KILL QUERY %s", session)
-
-
-def _kill(conn: Connection, statement: str, session: int) -> None:
+def kill(conn: Connection, session: int, *, only_query: bool = False) -> None:
+    """End a session, or only its running statement. Does nothing if the session is already gone."""
     try:
-        conn.execute(statement, (session,))
+        conn.execute("KILL QUERY %s" if only_query else "KILL %s", (session,))
     except MySQLError as error:
         if error.code != _NO_SUCH_THREAD:
             raise
