@@ -47,11 +47,11 @@ def create_authority(cluster: str, *, now: dt.datetime, previous: KeyPair | None
     that trusts only the previous authority, such as HAProxy, still accepts the members' new certificates."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"raftctl CA {cluster}"[:64])])
-    own = _certify_authority(name, key, name, key, now=now)
+    own = _certify(name, key, name, key, is_ca=True, now=now)
     if previous is None:
         return KeyPair(own, _key_pem(key))
     issuer, issuer_key = _load_authority(previous)
-    link = _certify_authority(name, key, issuer.subject, issuer_key, now=now)
+    link = _certify(name, key, issuer.subject, issuer_key, is_ca=True, now=now)
     chain = x509.load_pem_x509_certificates(link + previous.chain)[:_CHAIN_MAX]
     return KeyPair(own, _key_pem(key), b"".join(map(_pem, chain)))
 
@@ -61,14 +61,14 @@ def issue_node(authority: KeyPair, member: str, address: str, *, now: dt.datetim
 
     The authority's chain is appended. `uid` distinguishes the member from an earlier member with the same name."""
     names = dict.fromkeys([_general_name(member), _general_name(address)])
-    uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    uses = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     pair = _issue(authority, Subject(member, uid), uses, x509.SubjectAlternativeName(names), now=now)
     return pair._replace(certificate=pair.certificate + authority.chain)
 
 
 def issue_operator(authority: KeyPair, *, now: dt.datetime) -> KeyPair:
     """Create the client certificate for raftctl's commands."""
-    return _issue(authority, Subject(OPERATOR), [ExtendedKeyUsageOID.CLIENT_AUTH], None, now=now)
+    return _issue(authority, Subject(OPERATOR), x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), now=now)
 
 
 def is_current(
@@ -89,8 +89,7 @@ def is_current(
         names = set(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
     except x509.ExtensionNotFound:
         return False
-    uids = [str(a.value) for a in certificate.subject.get_attributes_for_oid(NameOID.SERIAL_NUMBER)]
-    return names == {_general_name(member), _general_name(address)} and uids == ([uid] if uid else [])
+    return names == {_general_name(member), _general_name(address)} and uid_in(pair.certificate) == uid
 
 
 def fits(pair: KeyPair) -> bool:
@@ -175,29 +174,14 @@ def without_chain(certificate: bytes) -> bytes:
         return b""
 
 
-def _issue(
-    authority: KeyPair,
-    who: Subject,
-    uses: list[x509.ObjectIdentifier],
-    alternative_names: x509.SubjectAlternativeName | None,
-    *,
-    now: dt.datetime,
-) -> KeyPair:
+def _issue(authority: KeyPair, who: Subject, *extensions: x509.ExtensionType, now: dt.datetime) -> KeyPair:
     issuer, issuer_key = _load_authority(authority)
     key = ec.generate_private_key(ec.SECP256R1())
     attributes = [x509.NameAttribute(NameOID.COMMON_NAME, who.name)]
     if who.uid:
         attributes.append(x509.NameAttribute(NameOID.SERIAL_NUMBER, who.uid))
-    builder = _builder(x509.Name(attributes), issuer.subject, key.public_key(), now=now, life=_LIFE)
-    builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-    builder = builder.add_extension(_key_usage(authority=False), critical=True)
-    builder = builder.add_extension(x509.ExtendedKeyUsage(uses), critical=False)
-    builder = builder.add_extension(
-        x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()), critical=False
-    )
-    if alternative_names is not None:
-        builder = builder.add_extension(alternative_names, critical=False)
-    return KeyPair(_pem(builder.sign(issuer_key, hashes.SHA256())), _key_pem(key))
+    certificate = _certify(x509.Name(attributes), key, issuer.subject, issuer_key, *extensions, is_ca=False, now=now)
+    return KeyPair(certificate, _key_pem(key))
 
 
 def _load_authority(authority: KeyPair) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
@@ -208,37 +192,32 @@ def _load_authority(authority: KeyPair) -> tuple[x509.Certificate, ec.EllipticCu
     return certificate, key
 
 
-def _certify_authority(
-    name: x509.Name,
+def _certify(
+    subject: x509.Name,
     key: ec.EllipticCurvePrivateKey,
     issuer: x509.Name,
     issuer_key: ec.EllipticCurvePrivateKey,
-    *,
+    *extensions: x509.ExtensionType,
+    is_ca: bool,
     now: dt.datetime,
 ) -> bytes:
-    builder = _builder(name, issuer, key.public_key(), now=now, life=_AUTHORITY_LIFE)
-    # no path_length: Prometheus would count the certificates of a chain and refuse it
-    builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-    builder = builder.add_extension(_key_usage(authority=True), critical=True)
-    builder = builder.add_extension(
-        x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()), critical=False
-    )
-    return _pem(builder.sign(issuer_key, hashes.SHA256()))
-
-
-def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, *, now: dt.datetime, life: dt.timedelta
-) -> x509.CertificateBuilder:
-    return (
+    builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
-        .public_key(key)
+        .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - _CLOCK_SKEW)
-        .not_valid_after(now + life)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+        .not_valid_after(now + (_AUTHORITY_LIFE if is_ca else _LIFE))
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        # no path_length: Prometheus would count the certificates of a chain and refuse it
+        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
+        .add_extension(_key_usage(authority=is_ca), critical=True)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()), critical=False)
     )
+    for extension in extensions:
+        builder = builder.add_extension(extension, critical=False)
+    return _pem(builder.sign(issuer_key, hashes.SHA256()))
 
 
 def _key_usage(*, authority: bool) -> x509.KeyUsage:
