@@ -52,23 +52,18 @@ class WatchdogPassword:
     def _refresh(self) -> str:
         """Read the file if it has changed. Return the kind of error, "" if there is none."""
         try:
-            if _stamp_of(self._path) != self._stamp:
-                self._stamp, self._known = self._read()
+            found = self._path.stat()  # stat before reading, so that a change in between is noticed next time
+            if (stamp := (found.st_ino, found.st_mtime_ns)) != self._stamp:
+                self._stamp, self._known = stamp, self._read()
                 logger.info("loaded the secrets file (fingerprint %s)", self.secrets)
         except (OSError, ValueError) as error:
             return getattr(error, "strerror", "") or "the file is damaged"  # str(error) could contain a secret
         return ""
 
-    def _read(self) -> tuple[tuple[int, int], tuple[Secret, str]]:
-        stamp = _stamp_of(self._path)  # stat before reading, so that a change in between is noticed next time
+    def _read(self) -> tuple[Secret, str]:
         data = self._path.read_bytes()
         document = json.loads(data)
         key = document.get("mysql_key") if isinstance(document, dict) else None
         if not isinstance(key, str):
             raise ValueError("the secrets file lacks the entry mysql_key")
-        return stamp, (derive_password(Secret(key), self._user), fingerprint(data))
-
-
-def _stamp_of(path: Path) -> tuple[int, int]:
-    found = path.stat()
-    return found.st_ino, found.st_mtime_ns
+        return derive_password(Secret(key), self._user), fingerprint(data)

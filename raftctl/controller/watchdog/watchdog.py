@@ -36,6 +36,7 @@ from raftctl.controller.watchdog.protocol import (
     encode,
     note_fencing,
 )
+from raftctl.durable_file import write_durably
 from raftctl.errors import HostError
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import ServiceManager, Unit
@@ -223,13 +224,8 @@ class Watchdog:
                 self._socket.sendto(encode(answer), socket.MSG_DONTWAIT, sender)
 
     def _remember(self, ttl: float) -> None:
-        draft = self._files.memory.with_suffix(".tmp")
         try:
-            with draft.open("w") as file:
-                json.dump({"ttl": ttl}, file)
-                file.flush()
-                os.fsync(file.fileno())
-            draft.replace(self._files.memory)
+            write_durably(self._files.memory, json.dumps({"ttl": ttl}).encode())
         except OSError as error:  # a full disk: only the next watchdog process needs the file
             logger.warning("cannot write %s: %s", self._files.memory, error.strerror)
             time.sleep(FILE_RETRY_SECONDS)
