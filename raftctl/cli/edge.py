@@ -26,17 +26,13 @@ def run_and_exit(command: Callable[[], object]) -> None:
     verbose = not {"-v", "--verbose"}.isdisjoint(sys.argv[1:])
     try:
         command()
-    except RaftctlError as error:
-        if verbose:
-            traceback.print_exc()
-        _fail(error)
     except BrokenPipeError:  # the reader, such as `head`, has closed the pipe
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(1)
     except Exception as error:  # noqa: BLE001  outermost edge: a bug must not show a traceback to an operator
         if verbose:
             traceback.print_exc()
-        _fail(_unexpected(error))
+        _fail(error if isinstance(error, RaftctlError) else _unexpected(error))
 
 
 def _unexpected(error: Exception) -> RaftctlError:

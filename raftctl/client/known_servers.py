@@ -39,7 +39,6 @@ def known_servers(directory: Path, answers: Iterable[object]) -> dict[str, Serve
 
 def _read(path: Path) -> dict[str, ServerCertificate]:
     try:
-        known: dict[str, ServerCertificate] = from_json(path.read_bytes(), dict[str, ServerCertificate])
+        return from_json(path.read_bytes(), dict[str, ServerCertificate])
     except (OSError, ValueError, msgspec.DecodeError):
         return {}
-    return known

@@ -119,9 +119,7 @@ def _from_files(host: InventoryHost, last: int) -> list[LogLine]:
     return found
 
 
-_STAMP: Final = re.compile(
-    r"(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:[.,](\d{1,6}))?(Z|[+-]\d\d:\d\d)?\s+(.*)", re.DOTALL
-)
+_STAMP: Final = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,6})?(?:Z|[+-]\d\d:\d\d)?)\s+(.*)", re.DOTALL)
 
 
 def parse_file(texts: Sequence[str], *, host: str, unit: str, zone: dt.tzinfo | None) -> Iterator[LogLine]:
@@ -131,10 +129,8 @@ def parse_file(texts: Sequence[str], *, host: str, unit: str, zone: dt.tzinfo | 
     at: dt.datetime | None = None
     for text in texts:
         if match := _STAMP.fullmatch(text):
-            day, clock, fraction, offset, _ = match.groups()
-            written = f"{day}T{clock}.{(fraction or '0').ljust(6, '0')}{(offset or '').replace('Z', '+00:00')}"
-            parsed = dt.datetime.fromisoformat(written)
-            at = (parsed if offset else parsed.replace(tzinfo=zone)).astimezone(dt.UTC)
+            parsed = dt.datetime.fromisoformat(match[1])
+            at = (parsed if parsed.tzinfo else parsed.replace(tzinfo=zone)).astimezone(dt.UTC)
         if at is not None:
             yield LogLine(at, host, unit, _plain(text, host))
 
@@ -142,4 +138,4 @@ def parse_file(texts: Sequence[str], *, host: str, unit: str, zone: dt.tzinfo | 
 def _plain(text: str, host: str) -> str:
     """Remove time and host name, which have their own fields in LogLine."""
     match = _STAMP.fullmatch(text)
-    return (match[5] if match else text).removeprefix(f"{host} ")
+    return (match[2] if match else text).removeprefix(f"{host} ")

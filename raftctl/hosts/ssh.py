@@ -13,7 +13,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 import paramiko
@@ -216,11 +216,9 @@ class SSHHost:
 
 def _send(channel: paramiko.Channel, data: bytes) -> None:
     """Send the command's input. Ignore errors: the exit status says what failed."""
-    try:
+    with suppress(OSError, EOFError):
         channel.sendall(data)
         channel.shutdown_write()
-    except (OSError, EOFError):
-        return
 
 
 def _collect(channel: paramiko.Channel, deadline: float) -> CommandResult | None:

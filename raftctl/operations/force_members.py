@@ -248,7 +248,7 @@ def _choose_donor(
     survivors: Sequence[InventoryHost], plan: ForcePlan, *, by: str
 ) -> tuple[InventoryHost, ForceMembers]:
     """Return the survivor with the newest Raft log, and a ForceMembers entry for that log."""
-    ends = {host.name: _decode_end(run_on_host(host, "log-end")) for host in survivors}
+    ends: dict[str, LogEnd] = {host.name: from_json(run_on_host(host, "log-end"), LogEnd) for host in survivors}
     name, number = choose_log_donor(ends, target=plan.target, incarnation=plan.incarnation)
     donor = next(host for host in survivors if host.name == name)
     command = ForceMembers(
@@ -283,7 +283,7 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
     try:
         # The donor goes first, so that one full log remains after any failure.
         answer = run_on_host(donor, "become-sole-voter", data=to_json(command))
-        end = _decode_end(answer)  # use the actual result: an earlier attempt may already have changed the log
+        end: LogEnd = from_json(answer, LogEnd)  # the actual result: an earlier attempt may have changed the log
         _start_controller(donor)
         hint = "repair the failed hosts, then run the same command again. See `raftctl status` for the other hosts"
         on_all(join, others)
@@ -315,11 +315,6 @@ def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: in
     return donor, latest + 1 if is_behind else incarnation
 
 
-def _decode_end(output: bytes) -> LogEnd:
-    end: LogEnd = from_json(output, LogEnd)
-    return end
-
-
 def _has_controller(host: InventoryHost) -> bool:
     """Whether the host has a controller's configuration. Assume so if reading it fails."""
     with contextlib.suppress(HostError):
@@ -329,7 +324,7 @@ def _has_controller(host: InventoryHost) -> bool:
 
 def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, *, timeout: float) -> None:
     def problem(facts: MemberFacts) -> str:
-        seen = facts.report.mysql.observation if facts.report.mysql else None
+        seen = facts.report.observation
         if facts.state.incarnation >= plan.incarnation and seen is not None and seen.writable:
             return ""
         return facts.report.note or "its controller answers, but reports no reason"

@@ -149,8 +149,7 @@ def uses_old_secrets(facts: MemberFacts, wanted: str) -> str:
         return "its watchdog has not read them yet"
     if not facts.password_in_use:
         return "its mysqld replicates with an old password"
-    mysql = facts.report.mysql
-    channel = mysql.observation.channel if mysql is not None and mysql.observation is not None else None
+    channel = facts.report.observation.channel if facts.report.observation else None
     if channel is not None and channel.receiver is not ReceiverState.ON:
         return f"mysqld is not replicating from {facts.state.primary}: {channel.receiver_error or 'still connecting'}"
     return ""

@@ -129,7 +129,8 @@ class RaftNode:
         self._clock = clock
         self._rng = rng or random.Random()  # noqa: S311 (timeouts and back-off, not secrets)
         self._on_fatal = on_fatal
-        self._transport = self._make_transport(
+        self._transport = PeerTransport(
+            node_id=config.node_id,
             cluster_id=cluster_id,
             incarnation=incarnation,
             listen=listen,
@@ -137,6 +138,13 @@ class RaftNode:
             peers=peers,
             uids=uids,
             branch=branch,
+            on_connected=lambda peer: on_event(NodeEvent(NodeEventKind.PEER_CONNECTED, {"peer": peer})),
+            on_disconnected=self._peer_disconnected,
+            on_messages=self._received,
+            on_event=on_event,
+            on_superseded=self._superseded,
+            settled=self._settled,
+            rng=self._rng,
         )
         self._proposals = Proposals()
         self._reads = Reads(self._transport.send)
@@ -150,19 +158,6 @@ class RaftNode:
         self._drain_handle: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
-
-    def _make_transport(self, **who: Any) -> PeerTransport:
-        return PeerTransport(
-            node_id=self._config.node_id,
-            on_connected=self._peer_connected,
-            on_disconnected=self._peer_disconnected,
-            on_messages=self._received,
-            on_event=self._on_event,
-            on_superseded=self._superseded,
-            settled=self._settled,
-            rng=self._rng,
-            **who,
-        )
 
     # --- start and stop -------------------------------------------------------------------------------
 
@@ -354,9 +349,6 @@ class RaftNode:
         except Exception as error:  # noqa: BLE001 (an error in the controller's handler must not reach Raft)
             context = {"message": f"cannot handle a message from {peer}", "exception": error}
             asyncio.get_running_loop().call_exception_handler(context)
-
-    def _peer_connected(self, peer: str) -> None:
-        self._on_event(NodeEvent(NodeEventKind.PEER_CONNECTED, {"peer": peer}))
 
     def _peer_disconnected(self, peer: str, reason: str) -> None:
         self._on_event(NodeEvent(NodeEventKind.PEER_DISCONNECTED, {"peer": peer, "reason": reason}))

@@ -124,5 +124,4 @@ def encode(message: MemberMessage) -> bytes:
 
 def decode(body: bytes) -> MemberMessage:
     """Decode a message. Raises msgspec.DecodeError if this version cannot read it."""
-    message: MemberMessage = unpack(body, MemberMessage)
-    return message
+    return unpack(body, MemberMessage)
