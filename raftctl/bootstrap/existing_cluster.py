@@ -17,7 +17,7 @@ from raftctl.client.waiting import FIRST_CALL_SECONDS
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member, Phase
-from raftctl.cluster.versions import require_known
+from raftctl.cluster.versions import Versioned, require_known
 from raftctl.errors import NoQuorumError, RefusedError
 from raftctl.inventory.group_settings import with_kept
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -35,6 +35,17 @@ def newest_state(answers: Iterable[MemberFacts | str]) -> ClusterState | None:
         return None
     require_known(newest.state)
     return newest.state
+
+
+class _OfAnyRelease(msgspec.Struct):
+    state: Versioned
+
+
+def refuse_later_cluster(api: ApiClient, members: Mapping[str, Member]) -> None:
+    """Raise LaterFormatError if this program is too old for the cluster, even if it cannot read the full answers."""
+    for answer in api.fetch_all(members, "/v1/member", FIRST_CALL_SECONDS, _OfAnyRelease).values():
+        if not isinstance(answer, str):
+            require_known(answer.state)
 
 
 def current_state(api: ApiClient, cluster: ClusterInventory) -> ClusterState:

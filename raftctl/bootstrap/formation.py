@@ -9,13 +9,14 @@ from typing import Final
 import msgspec
 
 from raftctl.bootstrap.existing_group import ExistingGroup, kept_priorities, kept_settings
-from raftctl.client.api import ApiClient, CallError
+from raftctl.client.api import ApiClient
 from raftctl.client.mysql_login import CALL_SECONDS, log_in
 from raftctl.client.waiting import poll
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
+from raftctl.cluster.status import build_status
 from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, data_names
@@ -165,6 +166,11 @@ def _first_entry(cluster: ClusterInventory, conn: Connection, *, primary: str, b
     )
 
 
+def read_status(api: ApiClient, members: Mapping[str, Member]) -> ClusterStatus:
+    """Ask every controller. A single one may be cut off, and would then call the others unreachable."""
+    return build_status(members=members, answers=api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts))
+
+
 def wait_until_healthy(
     api: ApiClient,
     members: Mapping[str, Member],
@@ -181,10 +187,7 @@ def wait_until_healthy(
 
     def ask() -> ClusterStatus | str:
         nonlocal shown
-        try:
-            status = api.fetch(members, "/v1/status", _API_SECONDS, ClusterStatus)
-        except (NoQuorumError, CallError) as error:
-            return str(error)
+        status = read_status(api, members)
         issues = [issue for issue in status.issues if (issue.code, issue.member) not in tolerated]
         if not issues:
             return status

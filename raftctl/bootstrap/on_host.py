@@ -7,6 +7,7 @@ import json
 import sys
 from typing import Final
 
+import raftctl
 from raftctl import errors
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import read_platform
@@ -18,7 +19,7 @@ from raftctl.mysql import admin_port
 
 COMMAND_SECONDS: Final = 30.0
 # Each of these imports only the standard library and those before it.
-_KILL_MODULES: Final = (errors, base, services, systemd, supervised, local_services, held_process, admin_port)
+_KILL_MODULES: Final = (raftctl, errors, base, services, systemd, supervised, local_services, held_process, admin_port)
 _KILL: Final = """import json, sys, types
 for name, source in json.load(sys.stdin).items():
     sys.modules[name] = types.ModuleType(name)
@@ -50,7 +51,10 @@ def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:
 
     This sends the code along, because the host may have an earlier raftctl, or none."""
     machine = reach(host)
-    python = sys.executable if host.services else read_platform(machine, host).program
+    target = None if host.services else read_platform(machine, host).target
+    if target and (problem := runtime.unsuitable(target)):
+        raise errors.HostError(f"{host.name}: cannot kill mysqld: {problem}", hint="or power the host off")
+    python = target.program if target else sys.executable
     place = [host.services, host.mysql_service, host.mysql_socket, HostLayout(host.directory).state]
     argv = [python, "-I", "-S", "-c", _KILL, *place, str(host.mysql_port), str(timeout)]
     sources = json.dumps({module.__name__: inspect.getsource(module) for module in _KILL_MODULES}).encode()

@@ -5,19 +5,23 @@ never reaches the others."""
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Mapping, Sequence
+from typing import Final
 
 from raftctl import __version__
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.host_plan import HostPlan
-from raftctl.bootstrap.set_up import restart_units
+from raftctl.bootstrap.set_up import start_units
 from raftctl.client.api import ApiClient
-from raftctl.client.waiting import FIRST_CALL_SECONDS, wait_for_member
+from raftctl.client.waiting import poll, wait_for_member
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import Member
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
-from raftctl.errors import NoQuorumError, RaftctlError
+from raftctl.cluster.state import Member, Phase
+from raftctl.cluster.status_model import ClusterStatus, Health, IssueCode
+from raftctl.errors import RaftctlError
+
+_SETTLE_SECONDS: Final = 10.0
+_SILENT: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.NO_LEADER_CONTACT)
+_WITHOUT_MYSQLD: Final = (IssueCode.MYSQLD_UNRESPONSIVE, IssueCode.MYSQLD_UNKNOWN, IssueCode.MYSQLD_DOWN)
 
 
 def change_in_turn(
@@ -34,29 +38,43 @@ def change_in_turn(
     A working controller stops only while all others answer, and the cluster has no problem that it did not have at the
     start. `timeout` is for each wait. Raises RaftctlError; the remaining hosts are then unchanged."""
     pending = {plan.host.name: plan for plan in plans}
-    before: ClusterStatus | None = None
-    with contextlib.suppress(NoQuorumError):
-        before = api.fetch(members, "/v1/status", FIRST_CALL_SECONDS, ClusterStatus) if pending else None
-    issues = {(issue.code, issue.member) for issue in before.issues} if before else set()
-    unreachable = {(IssueCode.MEMBER_UNREACHABLE, name) for name in members}
-    silent = [name for name in pending if before is None or (IssueCode.MEMBER_UNREACHABLE, name) in issues]
+    if not pending:
+        return
+    # A failover that is under way ends soon. Problems that last must not keep a repair or a better release away.
+    poll(
+        lambda: "" if _is_unsettled(formation.read_status(api, members)) else None,
+        timeout=min(timeout, _SETTLE_SECONDS),
+    )
+    before = formation.read_status(api, members)
+    silent = [name for name in pending if any(i.member == name and i.code in _SILENT for i in before.issues)]
+    # On a host that is not to be changed, these problems may come from an earlier run with the same release.
+    suspect = () if _is_unsettled(before) else _WITHOUT_MYSQLD
+    tolerated = {
+        (i.code, i.member)
+        for i in before.issues
+        if i.code not in _SILENT and (i.member in pending or i.code not in suspect)
+    }
     while pending:
         if silent:
             name = silent.pop(0)
         else:
             what = f"bootstrap leaves {', '.join(pending)} unchanged, because the cluster is"
             status = formation.wait_until_healthy(
-                api, members, timeout=timeout, progress=progress, tolerated=issues - unreachable, what=what
+                api, members, timeout=timeout, progress=progress, tolerated=tolerated, what=what
             )
             name = next((name for name in pending if name != status.primary), next(iter(pending)))
         plan = pending.pop(name)
         set_up(plan)
         progress(f"restarting the controller of {name}")
-        restart_units(plan.host)
+        start_units(plan.host, again=True)
         if problem := wait_for_member(api, plan.host.member, timeout=timeout, problem=_other_program):
             rest = f"; {', '.join(pending)} unchanged" if pending else ""
             hint = f"see `raftctl logs {name}`; then run `raftctl bootstrap` again"
             raise RaftctlError(f"{name}: its controller does not start: {problem}{rest}", hint=hint)
+
+
+def _is_unsettled(status: ClusterStatus) -> bool:
+    return status.health is Health.CRITICAL or status.phase != Phase.STEADY
 
 
 def _other_program(facts: MemberFacts) -> str:

@@ -25,6 +25,7 @@ from raftctl.bootstrap.existing_cluster import (
     configured_members,
     ineffective_settings,
     newest_state,
+    refuse_later_cluster,
     with_uids,
 )
 from raftctl.bootstrap.existing_group import ExistingGroup
@@ -230,7 +231,8 @@ class _Bootstrap:
             return None
         members = configured | self._cluster.members()
         answers = api_of(self._cluster).fetch_all(members, "/v1/member", waiting.FIRST_CALL_SECONDS, MemberFacts)
-        state = newest_state(answers.values())
+        if (state := newest_state(answers.values())) is None:
+            refuse_later_cluster(api_of(self._cluster), members)
         for name, found in facts.items():
             if isinstance(answer := answers.get(name), MemberFacts) and answer.version != __version__:
                 found.restart_pending = True

@@ -26,6 +26,7 @@ from raftctl.mysql.server_facts import mysql_facts
 from raftctl.secret import Secret
 
 STOP_SECONDS: Final = 15.0
+RESTART_SECONDS: Final = 90.0  # more than the units may take to stop and to start
 FILES_SECONDS: Final = 30.0
 
 
@@ -97,21 +98,14 @@ def units_of(host: InventoryHost) -> tuple[Unit, ...]:
     return (Unit.WATCHDOG, Unit.CONTROLLER) if host.has_mysql else (Unit.CONTROLLER,)
 
 
-def start_units(host: InventoryHost) -> None:
-    """Start the watchdog and the controller. Raises HostError."""
+def start_units(host: InventoryHost, *, again: bool = False) -> None:
+    """Start the watchdog and the controller. Raises HostError.
+
+    `again`: restart them, one after the other, so that they are never both stopped."""
     services = services_of(host)
     for unit in units_of(host):
-        services.start(unit, timeout=CALL_SECONDS)
+        (services.restart if again else services.start)(unit, timeout=RESTART_SECONDS)
     reach(host).run(["rm", "-f", HostLayout(host.directory).restart_pending], timeout=CALL_SECONDS)
-
-
-def restart_units(host: InventoryHost) -> None:
-    """Restart the watchdog, then the controller, so that one of them can always fence. Raises HostError."""
-    services = services_of(host)
-    for unit in units_of(host):
-        services.stop(unit, timeout=STOP_SECONDS)
-        services.start(unit, timeout=CALL_SECONDS)
-    start_units(host)
 
 
 def stop_units(host: InventoryHost) -> None:

@@ -17,14 +17,14 @@ from raftctl.errors import LaterFormatError
 CLUSTER_VERSION: Final = 2  # the highest that this program knows
 
 
-class _Versioned(msgspec.Struct):
-    """The part of a snapshot that every release can read."""
+class Versioned(msgspec.Struct):
+    """The part of the cluster state that every release can read."""
 
     cluster_version: int = FIRST_CLUSTER_VERSION
     raised_by: str = ""
 
 
-def require_known(state: ClusterState | _Versioned) -> None:
+def require_known(state: ClusterState | Versioned) -> None:
     """Raise LaterFormatError if this program is too old for the cluster."""
     if state.cluster_version > CLUSTER_VERSION:
         raise LaterFormatError("the cluster's Raft log", written_by=state.raised_by, number=state.cluster_version)
@@ -32,5 +32,5 @@ def require_known(state: ClusterState | _Versioned) -> None:
 
 def read_snapshot(data: bytes) -> ClusterState:
     """Decode a snapshot. Raises LaterFormatError, msgspec.DecodeError."""
-    require_known(unpack(data, _Versioned))
+    require_known(unpack(data, Versioned))
     return unpack(data, ClusterState)

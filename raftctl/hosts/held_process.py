@@ -127,8 +127,9 @@ class MysqldKiller:
                 raise
 
     def _kill_service(self, pid: int | None) -> None:
-        if pid is None or self._main_pid() in (pid, None):
-            self.services.kill(Unit.MYSQLD, timeout=self.timeout)
+        if pid is not None and self._main_pid() not in (pid, None):
+            return  # it has ended, and its service has started another one
+        self.services.kill(Unit.MYSQLD, timeout=self.timeout)
         deadline = time.monotonic() + self.timeout
         while self.runs():  # the service manager reports success even if it had nothing to kill
             if time.monotonic() >= deadline:

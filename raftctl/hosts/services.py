@@ -48,6 +48,9 @@ class ServiceManager(Protocol):
         Never use this on a primary's mysqld while commits may be waiting for a replica's acknowledgement. During a
         shutdown, mysqld reports these commits to the clients as successful (rule R8)."""
 
+    def restart(self, unit: Unit, *, timeout: float) -> None:
+        """Stop and start the unit. With systemd this is one job, which goes on even if the caller is interrupted."""
+
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
         """Send a signal to all processes of the unit.
 

@@ -29,6 +29,10 @@ class SupervisorServices:
         while (status := self._status(deadline, unit))["active"] or status["stopping"]:
             pause(deadline, f"{unit} did not stop in time")
 
+    def restart(self, unit: Unit, *, timeout: float) -> None:
+        self.stop(unit, timeout=timeout / 2)
+        self.start(unit, timeout=timeout / 2)
+
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
         deadline = time.monotonic() + timeout
         pid = self._ask(deadline, "signal", unit, signal=int(signal_number))["before"]["pid"]

@@ -84,6 +84,9 @@ class SystemdServices:
     def stop(self, unit: Unit, *, timeout: float) -> None:
         self._systemctl(timeout, "stop", self._names[unit])
 
+    def restart(self, unit: Unit, *, timeout: float) -> None:
+        self._systemctl(timeout, "restart", self._names[unit])
+
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
         deadline = time.monotonic() + timeout
         try:

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -14,6 +16,7 @@ import pytest
 from raftctl.bootstrap.on_host import kill_mysqld
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import HostError
+from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ConnectionType, InventoryHost, SSHAccess
 from raftctl.sandbox.host import SandboxHost
@@ -79,3 +82,10 @@ def test_the_kill_fails_if_the_process_is_unknown(
     with pytest.raises(HostError, match="still listens"):
         kill_mysqld(msgspec.structs.replace(host, mysql_socket=str(other)), timeout=2)
     assert listener.poll() is None
+
+
+def test_a_mysqld_that_its_service_has_started_again_is_spared(tmp_path: Path) -> None:
+    pids = iter([10, 11])
+    services = SimpleNamespace(main_pid=lambda unit, timeout: next(pids), kill=Mock())
+    MysqldKiller(services, str(tmp_path / "sock"), listens=lambda: True, timeout=0).kill()
+    assert services.kill.call_count == 0

@@ -34,6 +34,13 @@ def said(text: str = "") -> CommandResult:
     return CommandResult(0, text.encode(), b"")
 
 
+def test_a_restart_is_one_job() -> None:
+    """An interruption between a stop and a start would leave the primary without its controller."""
+    run = Recorded(said())
+    SystemdServices(run).restart(Unit.CONTROLLER, timeout=5)
+    assert run.asked == ["systemctl restart raftctl-controller.service"]
+
+
 def test_main_pid() -> None:
     assert SystemdServices(Recorded(said("418\n"))).main_pid(Unit.MYSQLD, timeout=5) == 418
     assert SystemdServices(Recorded(said("0\n"))).main_pid(Unit.MYSQLD, timeout=5) is None

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
 from raftctl import __version__
-from raftctl.bootstrap.existing_cluster import newest_state
+from raftctl.bootstrap.existing_cluster import newest_state, refuse_later_cluster
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.codec import pack, unpack
+from raftctl.cluster.codec import from_json, pack, unpack
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import MemberRole, Phase
 from raftctl.cluster.versions import CLUSTER_VERSION
@@ -103,6 +104,15 @@ def test_a_program_that_is_too_old_stops_at_the_rise_and_names_the_release():
 def test_a_program_that_is_too_old_changes_no_host():
     with pytest.raises(LaterFormatError):
         newest_state(with_state(healthy(), cluster_version=NEXT).values())
+
+
+def test_it_sees_that_even_in_answers_that_it_cannot_read():
+    answer = json.dumps({"state": {"phase": "a new phase", "cluster_version": NEXT}})
+    api = SimpleNamespace(
+        fetch_all=lambda members, path, timeout, kind: {"db1": from_json(answer, kind), "db2": "down"}
+    )
+    with pytest.raises(LaterFormatError):
+        refuse_later_cluster(api, STATE.members)
 
 
 READERS = {

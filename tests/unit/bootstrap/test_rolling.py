@@ -11,9 +11,8 @@ from raftctl import __version__
 from raftctl.bootstrap import rolling
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Pause
-from raftctl.cluster.status import build_status
 from raftctl.errors import RaftctlError
-from tests.support.member_facts import healthy, with_mysql_state, with_state
+from tests.support.member_facts import cut_off, healthy, with_mysql_state, with_state
 
 
 class Hosts:
@@ -25,16 +24,14 @@ class Hosts:
         self.answers = {name: replace(facts, version="1.0.0") for name, facts in answers.items()}
         self.changed = []
 
-    def fetch(self, *_):
-        return build_status(members=self.members, answers=self.answers)
-
     def fetch_all(self, *_):
         return self.answers
 
     def upgrade(self, monkeypatch, names=("db1", "db2", "db3")):
-        monkeypatch.setattr(
-            rolling, "restart_units", lambda host: self.answers.update({host.name: self.new[host.name]})
-        )
+        def restart(host, *, again):
+            self.answers[host.name] = self.new[host.name]
+
+        monkeypatch.setattr(rolling, "start_units", restart)
         plans = [SimpleNamespace(host=SimpleNamespace(name=name, member=self.members[name])) for name in names]
         rolling.change_in_turn(
             self,
@@ -81,6 +78,29 @@ def test_a_release_that_fails_on_the_first_host_reaches_no_other(becomes, monkey
     with pytest.raises(RaftctlError):
         hosts.upgrade(monkeypatch)
     assert hosts.changed == ["db2"]
+
+
+@pytest.mark.parametrize("answer", ["connection refused", MySQLState.UNRESPONSIVE, MySQLState.DOWN])
+def test_nor_does_it_when_bootstrap_is_repeated(answer, monkeypatch):
+    hosts = Hosts(healthy())
+    hosts.answers["db2"] = with_mysql_state(hosts.new["db2"], answer) if isinstance(answer, MySQLState) else answer
+    with pytest.raises(RaftctlError):
+        hosts.upgrade(monkeypatch, ("db1", "db3"))
+    assert hosts.changed == []
+
+
+def test_a_controller_without_contact_to_the_others_comes_first(monkeypatch):
+    hosts = Hosts(healthy())
+    hosts.answers = cut_off(hosts.answers, "db3")
+    hosts.upgrade(monkeypatch)
+    assert hosts.changed == ["db3", "db2", "db1"]
+
+
+def test_a_cluster_without_a_working_primary_can_be_upgraded(monkeypatch):
+    answers = healthy()
+    hosts = Hosts(answers | {"db1": with_mysql_state(answers["db1"], MySQLState.UNRESPONSIVE)})
+    hosts.upgrade(monkeypatch, ("db2", "db3"))
+    assert hosts.changed == ["db2", "db3"]
 
 
 def test_an_issue_from_before_does_not_stop_the_upgrade(monkeypatch):
