@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import lzma
 import tarfile
 from pathlib import Path
@@ -32,6 +33,8 @@ def unpack_files(version: str, directory: Path) -> Path:
         archive.extractall(directory, filter="data")
     for path in (*directory.rglob("*.json"), *directory.rglob("*.yaml")):
         path.write_bytes(path.read_bytes().replace(PLACE, bytes(directory)))
+    for path in directory.glob("*/state/mysqld.json"):
+        Path(json.loads(path.read_bytes())["datadir"]).mkdir(parents=True)  # MySQL's data is not recorded
     return directory
 
 
