@@ -1,0 +1,70 @@
+"""The encoding of what raftctl stores and sends stays the same.
+
+If one of these tests fails, keep the encoded name (`msgspec.field(name=...)`), or write a migration."""
+
+from __future__ import annotations
+
+import functools
+
+import pytest
+
+from tests.compatibility import describe
+from tests.compatibility.recorded import VERSIONS, lines, lost, newly_required, number
+
+today = functools.cache(describe.schema)
+
+# Releases that run beside today's in one cluster. 0.1.0 is migrated while its controllers are stopped.
+PEERS = [version for version in VERSIONS if version != "0.1.0"]
+
+# What the migration of format 1 translates. test_stored_files.py compares the values.
+MIGRATED = {
+    "0.1.0": {
+        "command<command=init-cluster>.floor",
+        "command<command=init-cluster>.required_gtids",
+        "command<command=shrink-sync-set>.floor",
+        "snapshot.floor",
+        "snapshot.roster",
+        "log-record.0:hard_state.2:floor",  # the same place in the array
+        "controller.yaml.mysql.gate_seconds",
+        "controller.yaml.mysql.user",
+        "mysqld-files.owner",
+        "secrets.json.accepted_keys[]",
+        "secrets.json.admin_password",
+        "secrets.json.cluster_key",
+        "secrets.json.replication_passwords{}",
+        "secrets.json.mysql_key",
+    }
+}
+
+
+def changed(version: str, word: str) -> set[str]:
+    """The fields of the release that are gone, have moved or have another type; and those that it would lack."""
+    before, now = (
+        {one for one in found if one.startswith(f"{word} ")} for found in (lines(version, "schema"), today())
+    )
+    assert before
+    return {line.split()[1] for line in lost(before, now) | newly_required(before, now)}
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_stored_fields_keep_their_encoding(version: str) -> None:
+    assert changed(version, "stored") == MIGRATED.get(version, set())
+
+
+@pytest.mark.parametrize("version", PEERS)
+def test_messages_keep_their_encoding(version: str) -> None:
+    assert changed(version, "sent") == set()
+
+
+@pytest.mark.parametrize("version", PEERS)
+def test_what_a_release_cannot_apply_needs_a_later_cluster_version(version: str) -> None:
+    """A release ends at an unknown command, and ignores an unknown field: then its state differs from the others'."""
+    known = lines(version, "schema")
+    too_early = {
+        line
+        for command in describe.command_examples()
+        if command.needs_version <= number("cluster-version", known)
+        for line in describe.facts_of(type(command), "stored command")
+        if line not in known
+    }
+    assert too_early == set()
