@@ -177,10 +177,8 @@ def command_examples() -> list[Any]:
 
 def schema() -> set[str]:
     """Everything that is stored, or sent to another controller."""
-    lines = {
-        f"protocol {find('PROTOCOL_VERSION')}",
-        f"cluster-version {max(getattr(command, 'needs_version', 2) for command in command_examples())}",
-    }
+    lines = {f"protocol {number}" for number in _optional("wire:PROTOCOLS", None) or [find("PROTOCOL_VERSION")]}
+    lines.add(f"cluster-version {_optional('CLUSTER_VERSION', 2)}")
     for word, roots in {"stored": STORED, "sent": SENT}.items():
         lines |= {f"{word} {line}" for name, kind in roots.items() for line in facts_of(find(kind), name)}
     return lines

@@ -9,7 +9,7 @@ import functools
 import pytest
 
 from tests.compatibility import describe
-from tests.compatibility.recorded import VERSIONS, lines, lost, newly_required, number
+from tests.compatibility.recorded import VERSIONS, lines, lost, newly_required, number, starting
 
 today = functools.cache(describe.schema)
 
@@ -36,6 +36,9 @@ MIGRATED = {
     }
 }
 
+# In an array only the place is encoded. A new name is harmless if the meaning stays, which a person must judge.
+RENAMED_IN_ARRAYS = {"hello<type=hello>.0:oldest": "hello<type=hello>.0:version"}
+
 
 def changed(version: str, word: str) -> set[str]:
     """The fields of the release that are gone, have moved or have another type; and those that it would lack."""
@@ -43,6 +46,8 @@ def changed(version: str, word: str) -> set[str]:
         {one for one in found if one.startswith(f"{word} ")} for found in (lines(version, "schema"), today())
     )
     assert before
+    for new, old in RENAMED_IN_ARRAYS.items():
+        before, now = ({line.replace(new, old) for line in found} for found in (before, now))
     return {line.split()[1] for line in lost(before, now) | newly_required(before, now)}
 
 
@@ -53,6 +58,7 @@ def test_stored_fields_keep_their_encoding(version: str) -> None:
 
 @pytest.mark.parametrize("version", PEERS)
 def test_messages_keep_their_encoding(version: str) -> None:
+    assert starting("protocol", lines(version, "schema")) & starting("protocol", today())
     assert changed(version, "sent") == set()
 
 
