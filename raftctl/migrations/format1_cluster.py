@@ -91,11 +91,10 @@ class Migration:
         pending = files.check([self._files[host.name] for host in self._configured])
         self._pending = [host for host in self._configured if self._files[host.name] in pending]
         self._is_released = len(pending) < len(self._configured)  # a new controller may run: the logs are final
-        if self._pending:
-            self._check_credentials()
-            if not self._is_released:
-                self._check_members()
-            on_all(self._check_host, self._pending)
+        self._check_credentials()
+        if not self._is_released:
+            self._check_members()
+        on_all(self._check_host, self._pending)
 
     @property
     def changes(self) -> list[str]:
@@ -127,7 +126,7 @@ class Migration:
         step("converting accounts, files and units", self._convert)
         step("enabling the new controllers", lambda host: self._files[host.name].release())
         progress("starting the controllers")
-        on_all(start_units, self._configured)
+        on_all(_start, self._configured)
         # Bootstrap needs the cluster's state. If there is no leader, it says why, or renews expired certificates.
         with contextlib.suppress(UsageError):
             api, members = api_of(self._cluster), self._cluster.members()
@@ -163,7 +162,7 @@ class Migration:
             if theirs := files.old_secrets(member.machine, member.layout.secrets):
                 keys |= {theirs.cluster_key, *theirs.accepted_keys}
         # New passwords must not come from a key that was replaced, perhaps because it had leaked.
-        is_untouched = all(self._files[host.name].is_old for host in self._configured)
+        is_untouched = keys and all(self._files[host.name].is_old for host in self._configured)
         if ours and is_untouched and ours.cluster_key not in keys and not (directory / NEXT_SECRETS).exists():
             raise _refusal(f"the passwords in {directory} are outdated", "other-passwords", COPY_DIRECTORY)
 
@@ -241,6 +240,11 @@ class Migration:
         except AccessDenied as error:
             error.hint = "set the DBA's password in RAFTCTL_MYSQL_PASSWORD or mysql.admin_password_file"
             raise
+
+
+def _start(host: InventoryHost) -> None:
+    if not services_of(host).is_active(Unit.CONTROLLER, timeout=CALL_SECONDS):
+        start_units(host)
 
 
 def _refusal(what: str, reason: str, hint: str) -> RefusedError:

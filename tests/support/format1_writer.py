@@ -100,6 +100,10 @@ def hardest(state: ClusterState, options: list[c.AnyCommand]) -> c.AnyCommand:
         if name in state.locked:
             return c.ShrinkSyncSet(based_on=state.version, members=(name,), required_acks=state.required_acks)
         return c.Lockout(based_on=state.version, member=name, why="retires")
+    if state.phase == "promoting":
+        return c.CompletePromotion(based_on=state.version)
+    if state.phase == "steady" and (others := [m.name for m in state.members.values() if m.role == "async"]):
+        return c.SetMember(based_on=state.version, member=others[0], role=MemberRole.DATA)
     promote = next(option for option in options if isinstance(option, c.Promote))
     return msgspec.structs.replace(promote, proof=c.Proof.ASYNC_MAJORITY, reporters=(promote.target,))
 
