@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import select
 import socket
 import threading
 from collections.abc import Callable
@@ -26,8 +27,11 @@ def as_socket(stream: Stream) -> socket.socket:
 
     def outwards() -> None:
         _copy(ours.recv, stream.sendall)
+        hung_up = select.poll()
+        hung_up.register(ours, select.POLLHUP)
         with contextlib.suppress(OSError, EOFError):
-            stream.shutdown_write()
+            # Another thread's close can overtake a separate EOF, and sshd then ends the whole connection.
+            (stream.close if hung_up.poll(0) else stream.shutdown_write)()
 
     def inwards() -> None:
         _copy(stream.recv, ours.sendall)

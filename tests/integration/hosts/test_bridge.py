@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import queue
 import threading
 
 from raftctl.hosts.bridge import as_socket
@@ -42,3 +43,31 @@ def test_a_lost_connection_ends_the_socket_without_an_exception() -> None:
     finally:
         threading.excepthook = before
     assert raised == []
+
+
+class OpenStream:
+    """A channel whose other side is silent. `calls` gets the ways in which this side ends it."""
+
+    def __init__(self) -> None:
+        self.calls: queue.SimpleQueue[str] = queue.SimpleQueue()
+        self._ended = threading.Event()
+
+    def recv(self, size: int, /) -> bytes:
+        self._ended.wait(30.0)
+        return b""
+
+    def sendall(self, data: bytes, /) -> None:
+        pass
+
+    def shutdown_write(self) -> None:
+        self.calls.put("eof")
+
+    def close(self) -> None:
+        self.calls.put("close")
+        self._ended.set()
+
+
+def test_a_closed_socket_closes_the_channel_without_a_separate_eof() -> None:
+    stream = OpenStream()
+    as_socket(stream).close()
+    assert stream.calls.get(timeout=30.0) == "close"
