@@ -19,14 +19,17 @@ from typing import Final
 
 import msgspec
 
+from raftctl import __version__
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials.cluster_ca import COPY_DIRECTORY
 from raftctl.bootstrap.credentials.files import NEXT_SECRETS
 from raftctl.bootstrap.install import runtime, system
 from raftctl.bootstrap.set_up import start_units
+from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.client.waiting import on_all, poll
+from raftctl.cluster.facts import MemberFacts
 from raftctl.errors import HostError, MySQLError, RefusedError, UsageError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -53,13 +56,13 @@ rm -rf .next
 sync .
 ln -sT "$1/raftctl" "$3" || :
 """
-_REMOVE_GUARD: Final = 'test ! -e "$1/$2" || { systemctl disable --now "$2" && rm "$1/$2" && systemctl daemon-reload; }'
+_REMOVE_GUARD: Final = 'test ! -e "$1/$2" || { systemctl disable --no-reload --now "$2" && rm "$1/$2"; }'
 
 
 def retire_sandbox(cluster: ClusterInventory, power_off: Callable[[], None]) -> None:
-    """Prepare a local sandbox of 0.1.0 for `Migration`; leave any other as it is. Raises RaftctlError.
+    """Power a local sandbox off if another release runs it, or if it is of 0.1.0. Raises RaftctlError.
 
-    Its supervisors know only the old services, so the hosts must start anew. They then run nothing but mysqld."""
+    Its supervisors would go on starting the old program. The hosts of 0.1.0 then run only mysqld, until `Migration`."""
     hosts = [host for host in cluster.hosts if host.services]
     members = []
     for host in hosts:
@@ -70,6 +73,15 @@ def retire_sandbox(cluster: ClusterInventory, power_off: Callable[[], None]) -> 
         power_off()
         for member in pending:
             member.park()
+    elif any(member.config for member in members) and _runs_another_release(cluster):
+        power_off()
+
+
+def _runs_another_release(cluster: ClusterInventory) -> bool:
+    with contextlib.suppress(UsageError):  # bootstrap creates missing certificates
+        answers = api_of(cluster).fetch_all(cluster.members(), "/v1/member", waiting.CALL_SECONDS, MemberFacts)
+        return any(not isinstance(facts, str) and facts.version != __version__ for facts in answers.values())
+    return False
 
 
 def _has_old_supervisor(host: InventoryHost) -> bool:
@@ -226,15 +238,15 @@ class Migration:
             system.apply(host, msgspec.structs.replace(plan, target=None), progress=lambda _: None)
 
     def _log_in(self, host: InventoryHost) -> Connection:
-        """Log in with raftctl's new account, its old one, or the DBA's.
+        """Log in with raftctl's old account, its new one, or the DBA's.
 
         The DBA's is needed only after an interruption while the new account was created: it then hides the old one."""
         member = self._files[host.name]
-        with contextlib.suppress(AccessDenied):
-            return log_in(own_endpoint(host, self._secrets()))
         if old := files.old_secrets(member.machine, member.layout.secrets):
             with contextlib.suppress(AccessDenied):
                 return log_in(admin_endpoint(host, AdminLogin(user=accounts.ADMIN_USER), Secret(old.admin_password)))
+        with contextlib.suppress(AccessDenied):
+            return log_in(own_endpoint(host, self._secrets()))
         try:
             return log_in(admin_endpoint(host, self._cluster.admin, admin_secret(self._cluster.admin)))
         except AccessDenied as error:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from raftctl import __version__
 from raftctl.cli.demo import read_option_file
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
@@ -47,6 +48,11 @@ def made_by(release: Release, *flags: str) -> Iterator[Stage]:
 def up(stage: Stage) -> None:
     done = run_program("sandbox", "up", str(stage.sandbox.directory), timeout=300)
     assert done.returncode == 0, done.stderr
+
+
+def member_facts(stage: Stage, name: str) -> MemberFacts:
+    inventory = stage.cluster.inventory
+    return api_of(inventory).get(inventory.members()[name], "/v1/member", 30, MemberFacts)
 
 
 def fails_over(stage: Stage) -> None:
@@ -91,9 +97,7 @@ def test_running_sandbox_of_0_1_0_keeps_data_settings_history_and_certificates(t
         assert stage.healthy_primary() == primary
         assert set(history) <= {(entry.index, entry.kind, entry.at_ms) for entry in stage.history()}
         assert {path: path.read_bytes() for path in certificates} == certificates
-        facts = api_of(stage.cluster.inventory).get(
-            stage.cluster.inventory.members()["w1"], "/v1/member", 30, MemberFacts
-        )
+        facts = member_facts(stage, "w1")
         assert (facts.state.settings.failover_cooldown, facts.state.settings_number) == (0.0, 1)
         for name in ("db1", "db2"):
             assert query(sandbox, name, "SELECT n FROM app.rows_kept") == "42"
@@ -102,15 +106,15 @@ def test_running_sandbox_of_0_1_0_keeps_data_settings_history_and_certificates(t
         fails_over(stage)
 
 
-def test_stopped_sandbox_of_1_0_0_starts_without_its_flags(tmp_path: Path) -> None:
+def test_running_sandbox_of_1_0_0_gets_this_release_without_its_flags(tmp_path: Path) -> None:
     release = Release("1.0.0", tmp_path)
     with made_by(release, "--nodes", "1") as stage:
         query(stage.sandbox, "db1", "CREATE TABLE app.rows_kept (n INT PRIMARY KEY) SELECT 42 AS n")
         history = stage.history()
-        release.run("sandbox", "down", str(stage.sandbox.directory))
 
         up(stage)
 
         assert query(stage.sandbox, "db1", "SELECT n FROM app.rows_kept") == "42"
         assert stage.history()[: len(history)] == history
+        assert member_facts(stage, "db1").version == __version__
         assert list(stage.sandbox.directory.rglob("format-1")) == []

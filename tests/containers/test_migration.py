@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 from pathlib import Path
 
 import pytest
 
+from raftctl.errors import EarlierFormatError
 from raftctl.inventory.load import load_inventory
 from raftctl.migrations.run import bootstrap
+from raftctl.mysql.client import Endpoint
 from tests.support.container_hosts import container_hosts
 from tests.support.releases import Release
+from tests.support.stage import Stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.core, pytest.mark.timeout(1200)]
 
@@ -19,6 +24,18 @@ FILES = "cd /var/lib/raftctl && ls . /opt/raftctl && cat controller.yaml secrets
 
 class CtrlC(Exception):
     pass
+
+
+class Impatient(Stage):
+    """While raftctl names no primary, the writer tries each server in turn."""
+
+    servers = itertools.cycle(NAMES)
+
+    def primary_endpoint(self) -> Endpoint:
+        with contextlib.suppress(EarlierFormatError):  # without controllers, `status` needs MySQL's passwords
+            if endpoint := super().primary_endpoint():
+                return endpoint
+        return self.endpoint(next(self.servers))
 
 
 def interrupt(step: str) -> None:
@@ -52,7 +69,7 @@ def test_cluster_of_0_1_0_is_migrated_without_a_lost_write_or_a_restart_of_mysql
         assert (refused.returncode, "not-reporting" in refused.stderr) == (1, True), refused.stderr
         assert on_hosts(untouched) == before
 
-        with stage.writing() as writer:
+        with Impatient(**vars(stage)).writing() as writer:
             with pytest.raises(CtrlC):
                 bootstrap(load_inventory(hosts.inventory).cluster(), progress=interrupt)
             assert [hosts.sql(name, "SELECT @@super_read_only") for name in NAMES] == ["1"] * 3
