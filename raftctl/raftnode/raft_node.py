@@ -11,6 +11,7 @@ After a pause (SIGSTOP, a suspended virtual machine), a node finds old messages 
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import math
 import random
 import time
@@ -73,6 +74,7 @@ class RaftStatus(msgspec.Struct, frozen=True):
     quorum_contact_age: float | None
 
 
+@dataclasses.dataclass(kw_only=True)
 class RaftNode:
     """One member of the Raft group. It calls these functions of its owner:
 
@@ -88,63 +90,47 @@ class RaftNode:
     When a node starts, it asks each peer for this number. If a peer has a higher number, the node stops.
     This prevents the replaced group from coming back."""
 
-    def __init__(
-        self,
-        *,
-        config: Config,
-        cluster_id: str,
-        incarnation: int,
-        directory: Path,
-        listen: Address,
-        tls: TLSContexts,
-        peers: Mapping[str, Address],
-        apply: Callable[[Entry], Any],
-        take_snapshot: Callable[[], bytes] | None = None,
-        load_snapshot: Callable[[bytes], None] | None = None,
-        compact_after_bytes: int = COMPACT_AFTER_BYTES,
-        on_event: Callable[[RaftEvent | NodeEvent], None] = lambda _event: None,
-        on_app_message: Callable[[str, bytes], None] = lambda _peer, _body: None,
-        on_role_change: Callable[[Role, int, str], None] = lambda _role, _term, _leader: None,
-        on_superseded: Callable[[int, str], None] = lambda _incarnation, _branch: None,
-        clock: Callable[[], float] = time.monotonic,
-        rng: random.Random | None = None,
-        uids: Mapping[str, str] | None = None,
-        branch: str = "",
-        on_fatal: Callable[[BaseException], NoReturn] = end_process,
-    ) -> None:
-        self._config = config
-        self._cluster_id = cluster_id
-        self._directory = directory
-        assert (take_snapshot is None) == (load_snapshot is None)
-        self._apply = apply
-        self._take_snapshot = take_snapshot
-        self._load_snapshot = load_snapshot
-        self._compact_after_bytes = compact_after_bytes
-        self._on_event = on_event
-        self._on_app_message = on_app_message
-        self._on_role_change = on_role_change
-        self._on_superseded = on_superseded
+    config: Config
+    cluster_id: str
+    incarnation: int
+    directory: Path
+    listen: Address
+    tls: dataclasses.InitVar[TLSContexts]
+    peers: dataclasses.InitVar[Mapping[str, Address]]
+    apply: Callable[[Entry], Any]
+    take_snapshot: Callable[[], bytes] | None = None
+    load_snapshot: Callable[[bytes], None] | None = None
+    compact_after_bytes: int = COMPACT_AFTER_BYTES
+    on_event: Callable[[RaftEvent | NodeEvent], None] = lambda _event: None
+    on_app_message: Callable[[str, bytes], None] = lambda _peer, _body: None
+    on_role_change: Callable[[Role, int, str], None] = lambda _role, _term, _leader: None
+    on_superseded: Callable[[int, str], None] = lambda _incarnation, _branch: None
+    clock: Callable[[], float] = time.monotonic
+    rng: random.Random = dataclasses.field(default_factory=random.Random)  # for timeouts and back-off, not secrets
+    uids: dataclasses.InitVar[Mapping[str, str] | None] = None
+    branch: str = ""
+    on_fatal: Callable[[BaseException], NoReturn] = end_process
+
+    def __post_init__(self, tls: TLSContexts, peers: Mapping[str, Address], uids: Mapping[str, str] | None) -> None:
+        assert (self.take_snapshot is None) == (self.load_snapshot is None)
         self._takes_part = False  # while False, incoming messages are ignored; Raft sends them again
         self._is_superseded = False
-        self._clock = clock
-        self._rng = rng or random.Random()  # noqa: S311 (timeouts and back-off, not secrets)
-        self._on_fatal = on_fatal
         self._transport = PeerTransport(
-            node_id=config.node_id,
-            cluster_id=cluster_id,
-            incarnation=incarnation,
-            listen=listen,
+            node_id=self.config.node_id,
+            cluster_id=self.cluster_id,
+            incarnation=self.incarnation,
+            listen=self.listen,
             tls=tls,
             peers=peers,
             uids=uids,
-            branch=branch,
-            on_connected=lambda peer: on_event(NodeEvent(NodeEventKind.PEER_CONNECTED, {"peer": peer})),
+            branch=self.branch,
+            on_connected=lambda peer: self.on_event(NodeEvent(NodeEventKind.PEER_CONNECTED, {"peer": peer})),
             on_disconnected=self._peer_disconnected,
             on_messages=self._received,
-            on_event=on_event,
+            on_event=self.on_event,
             on_superseded=self._superseded,
             settled=self._settled,
-            rng=self._rng,
+            rng=self.rng,
         )
         self._proposals = Proposals()
         self._reads = Reads(self._transport.send)
@@ -166,22 +152,22 @@ class RaftNode:
 
         Raises the errors of `Wal.open`, and OSError if it cannot listen."""
         wal, recovered = await asyncio.to_thread(
-            Wal.open, self._directory, cluster_id=self._cluster_id, node_id=self._config.node_id
+            Wal.open, self.directory, cluster_id=self.cluster_id, node_id=self.config.node_id
         )
         if recovered.torn_bytes:
             detail = {"path": str(wal.path), "offset": recovered.torn_at, "bytes": recovered.torn_bytes}
-            self._on_event(NodeEvent(NodeEventKind.TORN_TAIL_CUT, detail))
+            self.on_event(NodeEvent(NodeEventKind.TORN_TAIL_CUT, detail))
         if recovered.snapshot is not None:
             self._restore(recovered.snapshot)
         self._raft = Raft(
-            self._config,
+            self.config,
             recovered.hard_state,
             recovered.entries,
-            self._rng,
-            self._clock(),
+            self.rng,
+            self.clock(),
             recovered.snapshot,
         )
-        self._writer = WalWriter(wal, on_written=self._written, on_compacted=self._compacted, on_fatal=self._on_fatal)
+        self._writer = WalWriter(wal, on_written=self._written, on_compacted=self._compacted, on_fatal=self.on_fatal)
         self._running = True
         try:
             await self._transport.start()
@@ -218,7 +204,7 @@ class RaftNode:
             raise ValueError(f"a command of {len(data)} bytes is larger than {MAX_COMMAND_BYTES}")
         self._require_running()
         self._let_a_stale_leader_step_down()
-        return self._committed(self._raft.propose(data, self._clock()), timeout)
+        return self._committed(self._raft.propose(data, self.clock()), timeout)
 
     async def change_membership(self, voters: Sequence[str], learners: Sequence[str], timeout: float) -> None:
         """Add or remove at most one voter (Raft thesis 4.1) and wait until that is committed.
@@ -226,11 +212,11 @@ class RaftNode:
         Call `set_peers` first to connect a new node. Raises ChangeRefused, and the errors of `propose`."""
         self._require_running()
         self._let_a_stale_leader_step_down()
-        await self._committed(self._raft.change_membership(voters, learners, self._clock()), timeout)
+        await self._committed(self._raft.change_membership(voters, learners, self.clock()), timeout)
 
     def hand_over(self, successors: Sequence[str]) -> None:
         """Ask one of these voters to lead instead of this node. Raises NotLeader."""
-        self._raft.hand_over(successors, self._clock())
+        self._raft.hand_over(successors, self.clock())
         self._schedule_drain()
 
     def _committed(self, index: int, timeout: float) -> asyncio.Future[Any]:
@@ -248,7 +234,7 @@ class RaftNode:
                 index = await self._ask_read_index()
                 if index is not None:
                     break
-                await asyncio.sleep(self._config.heartbeat_interval)
+                await asyncio.sleep(self.config.heartbeat_interval)
             if index > self._applied_index:
                 await self._reads.wait_until_applied(index)
         return index
@@ -264,7 +250,7 @@ class RaftNode:
 
         They then travel together with the messages that `send_app` has queued, so each peer wakes up only once."""
         if self._raft.role is Role.LEADER:
-            self._input(self._raft.heartbeat, self._clock())
+            self._input(self._raft.heartbeat, self.clock())
             self._disarm_timer()  # `_drain` sets the timer again for the next heartbeat
             self._drain()
 
@@ -286,7 +272,7 @@ class RaftNode:
         This is the send time of the latest heartbeat that a majority answered, or -inf if there is none yet.
         The primary may accept writes only for a limited time after this contact (rule R7). Raises NotLeader."""
         self._let_a_stale_leader_step_down()
-        return self._raft.quorum_contact(self._clock())
+        return self._raft.quorum_contact(self.clock())
 
     def status(self) -> RaftStatus:
         """Return what this node knows now.
@@ -296,10 +282,10 @@ class RaftNode:
         raft = self._raft
         age = None
         if raft.role is Role.LEADER:
-            now = self._clock()
+            now = self.clock()
             age = now - raft.quorum_contact(now)
         return RaftStatus(
-            node_id=self._config.node_id,
+            node_id=self.config.node_id,
             term=raft.term,
             role=raft.role,
             leader=raft.leader,
@@ -318,13 +304,13 @@ class RaftNode:
     def _superseded(self, incarnation: int, branch: str) -> None:
         if not self._is_superseded:
             self._is_superseded, self._takes_part = True, False
-            self._on_superseded(incarnation, branch)
+            self.on_superseded(incarnation, branch)
 
     def _received(self, peer: str, messages: list[PeerMessage]) -> None:
         if not self._takes_part:
             return
         self._let_a_stale_leader_step_down()
-        now = self._clock()
+        now = self.clock()
         bodies = []
         for message in messages:
             if isinstance(message, AppMessage):
@@ -345,36 +331,36 @@ class RaftNode:
 
     def _deliver(self, peer: str, body: bytes) -> None:
         try:
-            self._on_app_message(peer, body)
+            self.on_app_message(peer, body)
         except Exception as error:  # noqa: BLE001 (an error in the controller's handler must not reach Raft)
             context = {"message": f"cannot handle a message from {peer}", "exception": error}
             asyncio.get_running_loop().call_exception_handler(context)
 
     def _peer_disconnected(self, peer: str, reason: str) -> None:
-        self._on_event(NodeEvent(NodeEventKind.PEER_DISCONNECTED, {"peer": peer, "reason": reason}))
+        self.on_event(NodeEvent(NodeEventKind.PEER_DISCONNECTED, {"peer": peer, "reason": reason}))
         if not self._running:
             return
         self._reads.peer_lost(peer)
-        self._input(partial(self._raft.peer_lost, renewed=reason in (RENEWED, REPLACED)), peer, self._clock())
+        self._input(partial(self._raft.peer_lost, renewed=reason in (RENEWED, REPLACED)), peer, self.clock())
         self._drain()
 
     async def _settled(self, peer: str) -> None:
-        since = self._clock()
-        while self._running and not self._raft.has_settled(peer, since, self._clock()):  # noqa: ASYNC110 (no event)
-            await asyncio.sleep(self._config.heartbeat_interval / 4)
+        since = self.clock()
+        while self._running and not self._raft.has_settled(peer, since, self.clock()):  # noqa: ASYNC110 (no event)
+            await asyncio.sleep(self.config.heartbeat_interval / 4)
 
     def _written(self, ticket: int) -> None:
         if self._running:
-            self._input(self._raft.persisted, ticket, self._clock())
+            self._input(self._raft.persisted, ticket, self.clock())
             self._drain()
 
     def _timer_fired(self) -> None:
         self._timer, self._timer_at = None, math.inf
-        self._input(self._raft.tick, self._clock())
+        self._input(self._raft.tick, self.clock())
         self._drain()
 
     def _let_a_stale_leader_step_down(self) -> None:
-        now = self._clock()
+        now = self.clock()
         # Usually the first comparison is enough: the timer is never set later than the deadline.
         if now >= self._timer_at and self._raft.role is Role.LEADER and now >= self._raft.deadline:
             self._input(self._raft.tick, now)
@@ -384,7 +370,7 @@ class RaftNode:
         try:
             method(*arguments)
         except Exception as error:  # noqa: BLE001 (an invariant is broken, so it is unsafe to continue)
-            self._on_fatal(error)
+            self.on_fatal(error)
 
     # --- output ---------------------------------------------------------------------------------------
 
@@ -404,12 +390,12 @@ class RaftNode:
         try:
             self._obey(self._raft.ready())
         except Exception as error:  # noqa: BLE001 (as in _input; `apply` must not fail either)
-            self._on_fatal(error)
+            self.on_fatal(error)
         self._arm_timer()
         seen = (self._raft.role, self._raft.term, self._raft.leader)
         if seen != self._seen:
             self._seen = seen
-            self._on_role_change(*seen)
+            self.on_role_change(*seen)
 
     def _obey(self, ready: Ready) -> None:
         if ready.messages:
@@ -427,7 +413,7 @@ class RaftNode:
         for read in ready.reads:
             self._reads.core_answered(read)
         for event in ready.events:
-            self._on_event(event)
+            self.on_event(event)
 
     def _arm_timer(self) -> None:
         """Make sure that a timer fires no later than Raft's next deadline.
@@ -437,7 +423,7 @@ class RaftNode:
         if self._timer_at <= deadline or deadline == math.inf or not self._running:
             return
         self._disarm_timer()
-        delay = max(0.0, deadline - self._clock())
+        delay = max(0.0, deadline - self.clock())
         self._timer = asyncio.get_running_loop().call_later(delay, self._timer_fired)
         self._timer_at = deadline
 
@@ -447,7 +433,7 @@ class RaftNode:
         self._timer, self._timer_at = None, math.inf
 
     def _apply_entry(self, entry: Entry) -> None:
-        result = self._apply(entry) if entry.kind is EntryKind.COMMAND else None
+        result = self.apply(entry) if entry.kind is EntryKind.COMMAND else None
         self._applied_index = entry.index
         self._proposals.applied(entry, result)
         self._reads.applied(entry.index)
@@ -455,21 +441,21 @@ class RaftNode:
     # --- snapshots ------------------------------------------------------------------------------------
 
     def _restore(self, snapshot: Snapshot) -> None:
-        assert self._load_snapshot is not None, "this state machine cannot load snapshots"
-        self._load_snapshot(snapshot.data)
+        assert self.load_snapshot is not None, "this state machine cannot load snapshots"
+        self.load_snapshot(snapshot.data)
         self._applied_index = snapshot.index
         self._proposals.restored(snapshot.index)
         self._reads.applied(snapshot.index)
 
     def _compact_if_large(self) -> None:
         grown = self._writer.log_bytes - self._compacted_bytes
-        if self._take_snapshot is None or self._compacting or grown < self._compact_after_bytes:
+        if self.take_snapshot is None or self._compacting or grown < self.compact_after_bytes:
             return
-        data = self._take_snapshot()
+        data = self.take_snapshot()
         if len(data) > MAX_SNAPSHOT_BYTES:
             # Other members could not receive it. So the log keeps growing, which only makes restarts slower.
             self._compacted_bytes = self._writer.log_bytes
-            self._on_event(NodeEvent(NodeEventKind.SNAPSHOT_TOO_LARGE, {"bytes": len(data)}))
+            self.on_event(NodeEvent(NodeEventKind.SNAPSHOT_TOO_LARGE, {"bytes": len(data)}))
             return
         self._compacting = True
         self._writer.compact(self._raft.snapshot(data))
@@ -477,11 +463,9 @@ class RaftNode:
     def _compacted(self, snapshot: Snapshot) -> None:
         self._compacting = False
         self._compacted_bytes = self._writer.log_bytes
-        self._on_event(
-            NodeEvent(NodeEventKind.LOG_COMPACTED, {"index": snapshot.index, "bytes": self._compacted_bytes})
-        )
+        self.on_event(NodeEvent(NodeEventKind.LOG_COMPACTED, {"index": snapshot.index, "bytes": self._compacted_bytes}))
         if self._running:
-            self._input(self._raft.compacted, snapshot, self._clock())
+            self._input(self._raft.compacted, snapshot, self.clock())
             self._drain()
 
     # --- reads ----------------------------------------------------------------------------------------
@@ -498,13 +482,13 @@ class RaftNode:
             asked = self._reads.ask_leader(self._raft.leader)
             return None if asked is None else await asked
         request_id, future = self._reads.ask_core()
-        self._raft.read_index(request_id, self._clock())
+        self._raft.read_index(request_id, self.clock())
         self._schedule_drain()
         return await future
 
     def _forwarded_read(self, peer: str, peers_request_id: int) -> None:
         request_id = self._reads.ask_core_for(peer, peers_request_id)
         try:
-            self._raft.read_index(request_id, self._clock())
+            self._raft.read_index(request_id, self.clock())
         except NotLeader:
             self._reads.core_answered(ReadResult(request_id, None))

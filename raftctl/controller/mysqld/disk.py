@@ -13,6 +13,7 @@ ZFS, btrfs and NFS have no write counter and may report wrong free space. There,
 
 from __future__ import annotations
 
+import dataclasses
 import errno
 import logging
 import os
@@ -55,34 +56,29 @@ def writes_completed(device: int) -> int | None:
         return None
 
 
+@dataclasses.dataclass(kw_only=True)
 class DiskWatch:
     """Checks the disks of mysqld's directories. Use it in one thread only.
 
     `full` is the directory that had no space at the last test write."""
 
-    def __init__(
-        self,
-        *,
-        write: Callable[..., None] = write_block,
-        completed: Callable[[int], int | None] = writes_completed,
-        free: Callable[[Path], int] = bytes_free,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._write = write
-        self._completed = completed
-        self._free = free
-        self._clock = clock
+    write: Callable[..., None] = write_block
+    completed: Callable[[int], int | None] = writes_completed
+    free: Callable[[Path], int] = bytes_free
+    clock: Callable[[], float] = time.monotonic
+
+    def __post_init__(self) -> None:
         self._writing: threading.Thread | None = None
         self._device: int | None = None
         self._count: int | None = None
         self._completed_before: dict[int, int | None] = {}  # each device's write counter at the last test write
-        self._checked = self._began = clock() - PROBE_INTERVAL_SECONDS
+        self._checked = self._began = self.clock() - PROBE_INTERVAL_SECONDS
         self._waited = 0.0
         self.full: Path | None = None
 
     def check(self, directories: Iterable[Path]) -> float:
         """Return for how many seconds a disk has been stalled or full. Never blocks."""
-        now, since = self._clock(), self._checked
+        now, since = self.clock(), self._checked
         self._checked = now
         if self._writing is None or not self._writing.is_alive():
             self._count = None
@@ -93,7 +89,7 @@ class DiskWatch:
                 self._writing = threading.Thread(target=self._probe, args=(tuple(directories),), daemon=True)
                 self._writing.start()
             return self._waited
-        count = None if self._device is None else self._completed(self._device)
+        count = None if self._device is None else self.completed(self._device)
         progress = (count is None or count != self._count) and self.full is None
         self._waited = 0.0 if progress else self._waited + min(now - since, GAP_SECONDS_MAX)
         self._count = count
@@ -104,12 +100,12 @@ class DiskWatch:
         for directory in directories:
             try:
                 self._device = device = directory.stat().st_dev
-                completed, before = self._completed(device), self._completed_before.get(device)
+                completed, before = self.completed(device), self._completed_before.get(device)
                 self._completed_before[device] = completed
                 # This process is root and may write to reserved blocks, which mysqld may not.
-                if completed is not None and self._free(directory) < FULL_BYTES:
+                if completed is not None and self.free(directory) < FULL_BYTES:
                     full = directory
-                self._write(directory, sync=before is None or completed == before)
+                self.write(directory, sync=before is None or completed == before)
             except OSError as error:  # an error is not a stall, and mysqld notices I/O errors itself
                 full = directory if error.errno in _FULL else full
                 logger.info("cannot write to %s: %s", directory, error)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import os
 import time
 from collections.abc import Callable
@@ -32,6 +33,7 @@ PATIENCE_SECONDS_MIN: Final = 2.0  # a single slow answer does not mean that mys
 GAP_SECONDS_MAX: Final = 5.0  # a longer gap between probes is not counted as silence: the host may have been paused
 
 
+@dataclasses.dataclass(kw_only=True)
 class Observer:
     """Probes mysqld. Its methods block, so call them from a single worker thread.
 
@@ -39,31 +41,25 @@ class Observer:
     `with_group()` is true, a probe also reads the state of Group Replication. The observer can log in even if
     `max_connections` is used up, because its account has CONNECTION_ADMIN."""
 
-    def __init__(
-        self,
-        *,
-        endpoint: Endpoint,
-        patience: Callable[[], float],
-        with_group: Callable[[], bool] = lambda: False,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._endpoint = endpoint
-        self._patience = patience
-        self._with_group = with_group
-        self._clock = clock
+    endpoint: Endpoint
+    patience: Callable[[], float]
+    with_group: Callable[[], bool] = lambda: False
+    clock: Callable[[], float] = time.monotonic
+
+    def __post_init__(self) -> None:
         self._conn: Connection | None = None
         self._session = 0
         self.files: ServerFiles | None = None  # the files of the mysqld that this observer last connected to
         self.clone: CloneProgress | None = None  # the progress of the last CLONE, if the last probe asked for it
         self._silent_since: float | None = None
         self._asked_at: float | None = None  # when the running probe began; None between probes
-        self._ended_at = clock()
+        self._ended_at = self.clock()
 
     @property
     def unanswered_seconds(self) -> float:
         """How long mysqld has not answered. Thread-safe."""
         since = self._silent_since or self._asked_at
-        return self._clock() - since if since is not None else 0.0
+        return self.clock() - since if since is not None else 0.0
 
     @property
     def session(self) -> int | None:
@@ -72,13 +68,13 @@ class Observer:
 
     def probe(self, *, with_clone: bool = False) -> ProbeResult:
         """Read mysqld's state within a few seconds. `with_clone`: also the progress of a CLONE."""
-        self._asked_at = self._clock()
+        self._asked_at = self.clock()
         if self._asked_at - self._ended_at > GAP_SECONDS_MAX:
             self._silent_since = None
         try:
             return self._probe(with_clone=with_clone)
         finally:
-            self._asked_at, self._ended_at = None, self._clock()
+            self._asked_at, self._ended_at = None, self.clock()
 
     def _probe(self, *, with_clone: bool) -> ProbeResult:
         self.clone = None
@@ -102,7 +98,7 @@ class Observer:
         if self._conn is None or not self._conn.is_open or self._conn.has_hung_up():
             self._conn = self._connect()
         elif (pid := self._conn.server_pid()) and is_dying(pid):  # the connection is open, so the pid is still mysqld's
-            raise ServerGone(f"{self._endpoint}: mysqld has died")
+            raise ServerGone(f"{self.endpoint}: mysqld has died")
         try:
             return self._look(self._conn)
         except ConnectionLost:
@@ -112,23 +108,23 @@ class Observer:
 
     def _look(self, conn: Connection) -> MySQLObservation:
         # Read the group's view before read_only: a server first leaves its group, and then becomes read-only.
-        group = read_view(conn) if self._with_group() else None
+        group = read_view(conn) if self.with_group() else None
         return msgspec.structs.replace(observe(conn), group=group)
 
     def _connect(self) -> Connection:
-        timeout = GROUP_PROBE_SECONDS if self._with_group() else PROBE_SECONDS
-        conn = connect(self._endpoint, connect_timeout=PROBE_SECONDS, timeout=timeout)
-        if self._with_group():
+        timeout = GROUP_PROBE_SECONDS if self.with_group() else PROBE_SECONDS
+        conn = connect(self.endpoint, connect_timeout=PROBE_SECONDS, timeout=timeout)
+        if self.with_group():
             avoid_privilege_lock(conn)
         self._session += 1
         self.files = server_files(conn, timeout=PROBE_SECONDS) or self.files
         return conn
 
     def _no_answer(self, error: str) -> ProbeResult:
-        now = self._clock()
+        now = self.clock()
         if self._silent_since is None:
             self._silent_since = now - PROBE_SECONDS
-        given_up = now - self._silent_since >= max(self._patience(), PATIENCE_SECONDS_MIN)
+        given_up = now - self._silent_since >= max(self.patience(), PATIENCE_SECONDS_MIN)
         return ProbeResult(self._session, state=MySQLState.UNRESPONSIVE if given_up else None, error=error)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
 import socket
 import time
@@ -37,46 +38,41 @@ AWAY_SECONDS: Final = 1.0  # a longer gap between two renewals means that this p
 CALL_SECONDS: Final = 2.0
 
 
+@dataclasses.dataclass(kw_only=True)
 class WatchdogLink:
     """Regularly tells the watchdog how long mysqld may stay writable, and receives the answers.
 
     `renewal()` creates the next message. `secrets` is the hash of the watchdog's `secrets.json`, "" if unknown."""
 
-    def __init__(
-        self,
-        *,
-        files: WatchdogFiles,
-        services: ServiceManager,
-        renewal: Callable[[], Renewal],
-        history: History,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._files = files
-        self._restarter = UnitRestarter(services, Unit.WATCHDOG)
-        self._renewal = renewal
-        self._history = history
-        self._clock = clock
-        self._heard = clock()
+    files: WatchdogFiles
+    services: ServiceManager
+    renewal: Callable[[], Renewal]
+    history: History
+    clock: Callable[[], float] = time.monotonic
+
+    def __post_init__(self) -> None:
+        self._restarter = UnitRestarter(self.services, Unit.WATCHDOG)
+        self._heard = self.clock()
         self._pid: int | None = None
         self.secrets = ""
         self._lost = False
         self._restarting: asyncio.Task[None] | None = None
-        self._socket = _bind(files)
+        self._socket = _bind(self.files)
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
         loop.add_reader(self._socket.fileno(), self._answered)
-        before = self._clock() - AWAY_SECONDS
+        before = self.clock() - AWAY_SECONDS
         try:
             while True:
-                now = self._clock()
+                now = self.clock()
                 if now - before > AWAY_SECONDS:
                     self._heard = now  # this process was paused, so the watchdog may have answered
                 self.renew()
                 if int(now) != int(before):  # once a second
                     self._take_fencings()
                 before = now
-                if self._clock() - self._heard >= SILENCE_SECONDS and self._restarting is None:
+                if self.clock() - self._heard >= SILENCE_SECONDS and self._restarting is None:
                     self._restarting = loop.create_task(self._restart_watchdog())
                 await rest(RENEW_SECONDS)
         finally:
@@ -85,7 +81,7 @@ class WatchdogLink:
     def renew(self) -> None:
         """Tell the watchdog now how long mysqld may stay writable."""
         with contextlib.suppress(OSError):  # the watchdog is down or hangs; `run` notices that
-            self._socket.sendto(encode(self._renewal()), str(self._files.watchdog_socket))
+            self._socket.sendto(encode(self.renewal()), str(self.files.watchdog_socket))
 
     def _answered(self) -> None:
         with contextlib.suppress(BlockingIOError, ValueError):
@@ -95,11 +91,11 @@ class WatchdogLink:
 
     def _is_alive(self, pid: int) -> None:
         before, self._pid = self._pid, pid
-        self._heard = self._clock()
+        self._heard = self.clock()
         if before not in (None, pid):
-            self._history.add(Event.WATCHDOG_RESTARTED, f"watchdog process {pid} has replaced process {before}")
+            self.history.add(Event.WATCHDOG_RESTARTED, f"watchdog process {pid} has replaced process {before}")
         elif self._lost:
-            self._history.add(Event.WATCHDOG_BACK, f"watchdog process {pid} answers again")
+            self.history.add(Event.WATCHDOG_BACK, f"watchdog process {pid} answers again")
         self._lost = False
 
     async def _restart_watchdog(self) -> None:
@@ -111,18 +107,18 @@ class WatchdogLink:
             if not self._lost:
                 logger.warning("cannot restart the watchdog: %s", error)
                 why = f"cannot restart the watchdog, which fences mysqld if this controller hangs: {error}"
-                self._history.add(Event.WATCHDOG_DOWN, why)
+                self.history.add(Event.WATCHDOG_DOWN, why)
             self._lost = True
         finally:
-            self._heard = self._clock()  # gives the watchdog time to start
+            self._heard = self.clock()  # gives the watchdog time to start
             self._restarting = None
 
     def _take_fencings(self) -> None:
         try:
-            for noted in take_fencings(self._files):
-                self._history.add(Event(noted["kind"]), str(noted["why"]), detail=dict(noted["detail"]))
+            for noted in take_fencings(self.files):
+                self.history.add(Event(noted["kind"]), str(noted["why"]), detail=dict(noted["detail"]))
         except (OSError, ValueError, KeyError, TypeError) as error:
-            logger.warning("cannot read %s: %s", self._files.fencings, error)
+            logger.warning("cannot read %s: %s", self.files.fencings, error)
 
 
 def _bind(files: WatchdogFiles) -> socket.socket:

@@ -123,39 +123,34 @@ class Watch:
         return f"the permission to accept writes expired; the controller last reported {now - self._heard:.1f} s ago"
 
 
+@dataclass(kw_only=True)
 class Watchdog:
     """The watchdog's main loop: receives the controller's messages and checks the time.
 
     The loop must never hang. It uses other threads to fence mysqld, call the service manager and write files."""
 
-    def __init__(
-        self,
-        *,
-        node: str,
-        files: WatchdogFiles,
-        escalation: FencingEscalation,
-        services: ServiceManager,
-        password: WatchdogPassword,
-    ) -> None:
-        self._node = node
-        self._files = files
-        self._escalation = escalation
-        self._password = password
-        self._restarter = UnitRestarter(services, Unit.CONTROLLER)
+    node: str
+    files: WatchdogFiles
+    escalation: FencingEscalation
+    services: ServiceManager
+    password: WatchdogPassword
+
+    def __post_init__(self) -> None:
+        self._restarter = UnitRestarter(self.services, Unit.CONTROLLER)
         self._restarting = ThreadPoolExecutor(1, thread_name_prefix="restarter")
         self._writer = ThreadPoolExecutor(1, thread_name_prefix="files")
-        self._watch = Watch(remembered_ttl=recall(files), now=clock.now())
+        self._watch = Watch(remembered_ttl=recall(self.files), now=clock.now())
         self._remembered = self._watch.ttl
         self._busy: dict[str, Future[None]] = {}
         self._failures = 0  # failed fencing attempts in a row
         self._next_preparation = 0.0
         self._next_answer = 0.0
-        self._socket = _bind(files.watchdog_socket)
+        self._socket = _bind(self.files.watchdog_socket)
 
     def run(self) -> None:
         """Watch mysqld and its controller. Never returns."""
         known = f"a lease lasts {self._watch.ttl:g} s" if self._watch.ttl else "there is no cluster yet"
-        logger.info("watching mysqld of %s; %s", self._node, known)
+        logger.info("watching mysqld of %s; %s", self.node, known)
         before = clock.now()
         while True:
             self._listen()
@@ -170,12 +165,12 @@ class Watchdog:
         if self._is_free("escalation"):
             if watch.fencing_is_due(now):
                 watch.fencing_tried(now)
-                self._busy["escalation"] = self._escalation.executor.submit(
+                self._busy["escalation"] = self.escalation.executor.submit(
                     self._fence, now, watch.why(now), watch.writable
                 )
             elif watch.ttl and now >= self._next_preparation:
                 self._next_preparation = now + PREPARE_SECONDS
-                self._busy["escalation"] = self._escalation.executor.submit(self._escalation.prepare)
+                self._busy["escalation"] = self.escalation.executor.submit(self.escalation.prepare)
         if self._is_free("restarter") and watch.restart_is_due(now):
             watch.restart_tried(now)
             self._busy["restarter"] = self._restarting.submit(self._restart_controller, watch.pid)
@@ -220,14 +215,14 @@ class Watchdog:
     def _answer(self, sender: str) -> None:
         if sender:
             with contextlib.suppress(OSError):  # the controller is down or hangs; `Watch` notices that
-                answer = WatchdogAnswer(pid=os.getpid(), secrets=self._password.secrets)
+                answer = WatchdogAnswer(pid=os.getpid(), secrets=self.password.secrets)
                 self._socket.sendto(encode(answer), socket.MSG_DONTWAIT, sender)
 
     def _remember(self, ttl: float) -> None:
         try:
-            write_durably(self._files.memory, json.dumps({"ttl": ttl}).encode())
+            write_durably(self.files.memory, json.dumps({"ttl": ttl}).encode())
         except OSError as error:  # a full disk: only the next watchdog process needs the file
-            logger.warning("cannot write %s: %s", self._files.memory, error.strerror)
+            logger.warning("cannot write %s: %s", self.files.memory, error.strerror)
             time.sleep(FILE_RETRY_SECONDS)
         else:
             self._remembered = ttl
@@ -244,10 +239,10 @@ class Watchdog:
     # --- mysqld ----------------------------------------------------------------------------------------
 
     def _fence(self, now: float, why: str, writable_if_silent: bool) -> None:
-        if not self._escalation.is_writable(if_silent=writable_if_silent):
+        if not self.escalation.is_writable(if_silent=writable_if_silent):
             return
         logger.warning("fencing mysqld: %s", why)
-        fenced = self._escalation.run()
+        fenced = self.escalation.run()
         logger.warning("%s", fenced)
         if fenced.fenced:
             self._watch.fenced(now)
@@ -257,9 +252,9 @@ class Watchdog:
 
     def _note(self, why: str, fenced: Fenced) -> None:
         try:
-            note_fencing(self._files, by="watchdog", why=why, fenced=fenced)
+            note_fencing(self.files, by="watchdog", why=why, fenced=fenced)
         except OSError as error:  # a full disk: mysqld is fenced, only the history entry is lost
-            logger.warning("cannot write in %s: %s", self._files.memory.parent, error.strerror)
+            logger.warning("cannot write in %s: %s", self.files.memory.parent, error.strerror)
 
 
 def _bind(path: Path) -> socket.socket:

@@ -257,7 +257,7 @@ async def test_quorum_contact_is_recent_on_a_leader_and_its_age_is_shown(start: 
     await until(lambda: leader.node.quorum_contact() > before)
     age = leader.node.status().quorum_contact_age
     assert age is not None
-    assert 0 <= age < leader.node._clock() - before
+    assert 0 <= age < leader.node.clock() - before
 
 
 @pytest.mark.parametrize("act", ["status", "quorum_contact", "propose"])
@@ -288,7 +288,7 @@ async def test_app_messages_reach_the_peer_and_its_errors_do_not_reach_raft(star
     asyncio.get_running_loop().set_exception_handler(lambda _loop, context: errors.append(context))
     a, b = await start("n1", "n2", voters=("n1", "n2", "n3"))
     [c] = await start("n3")
-    c.node._on_app_message = broken
+    c.node.on_app_message = broken
     await until(lambda: a.node.status().connected == ("n2", "n3"))
     assert a.node.send_app("n2", b"report")
     assert a.node.send_app("n3", b"report")
