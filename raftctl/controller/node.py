@@ -5,15 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import os
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
+from raftctl import __version__
 from raftctl.client.api import split_address
 from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.facts import MemberFacts, MemberReport
+from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase
@@ -31,7 +35,6 @@ from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.operations import OperationResult, no_quorum, outcome_unknown
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
-from raftctl.controller.member_facts import member_facts
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -381,15 +384,34 @@ class Node:
         return MemberReport(member=self.name, seq=seq, version=state.version, epoch=state.epoch)
 
     def facts(self) -> MemberFacts:
-        return member_facts(
-            self.report(),
-            self.state,
-            raft=self.raft,
-            leader=self.leader,
-            certificates=self.certificates,
+        """Return what this controller knows about itself and the cluster (`GET /v1/member`)."""
+        report, state, status = self.report(), self.state, self.raft.status()
+        contact_age = status.quorum_contact_age
+        of_primary = self.leader.book.latest(state.primary or state.previous_primary)
+        seen = of_primary.mysql.observation if of_primary and of_primary.mysql else None
+        return MemberFacts(
+            node=report.member,
+            version=__version__,
+            raft=RaftFacts(
+                state=status.role.value,
+                term=status.term,
+                leader=status.leader,
+                commit_index=status.commit_index,
+                applied_index=status.applied_index,
+                log_index=status.last_index,
+                voters=status.voters,
+                learners=status.learners,
+            ),
+            report=report,
+            state=msgspec.structs.replace(state, history=()),
+            connected=status.connected,
+            quorum_contact_seconds=contact_age if contact_age is not None and math.isfinite(contact_age) else None,
             secrets=self._secrets_file.in_use if self._secrets_file is not None else "",
-            reconciler=self.reconciler,
-            watchdog=self.watchdog,
+            watchdog_secrets=self.watchdog.secrets if self.watchdog is not None else "",
+            certificate=self.certificates.facts,
+            password_in_use=self.reconciler is None or self.reconciler.password_in_use,
+            held_back=tuple(refusal.text for refusal in self.leader.refusals),
+            primary_held=seen.holds if seen else GTIDSet(),
         )
 
     def _password(self, user: str, uid: str = "") -> Secret:

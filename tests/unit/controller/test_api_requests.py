@@ -49,7 +49,7 @@ async def test_an_internal_error_reveals_no_details(tmp_path: Path, monkeypatch:
     def broken(*_: object, **__: object) -> None:
         raise RuntimeError("s3cret")
 
-    monkeypatch.setattr("raftctl.controller.node.member_facts", broken)
+    monkeypatch.setattr("raftctl.controller.node.Node.facts", broken)
     async with api(tmp_path) as ask, ask("GET", "/v1/member") as answer:
         assert answer.status == 500
         assert (await answer.json())["reason"] == "internal-server-error"
