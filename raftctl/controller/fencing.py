@@ -16,14 +16,18 @@ import contextlib
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftctl.cluster.events import Event
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import ServiceManager
+from raftctl.mysql import admin_port
 from raftctl.mysql import fencing as steps
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.accounts import ADMIN_USER
+from raftctl.mysql.client import Connection, Endpoint, Password, connect
 from raftctl.mysql.errors import ServerGone
 
 CONNECT_SECONDS: Final = 0.5
@@ -66,6 +70,18 @@ def belongs_in_history(failures: int) -> bool:
 
     `failures` counts the failures in a row. On a stalled disk they repeat for hours and would fill the history."""
     return failures & (failures - 1) == 0
+
+
+def own_endpoint(password: Password, *, socket: str, port: int, directory: str | Path, program: str = "") -> Endpoint:
+    """Return raftctl's login to this host's mysqld. `directory` is the controller's."""
+    return Endpoint(
+        user=ADMIN_USER,
+        password=password,
+        unix_socket=socket,
+        listens=partial(admin_port.mysqld_listens, directory, port),
+        admin_port=partial(admin_port.remembered, directory),
+        program=program,
+    )
 
 
 class FencingEscalation:

@@ -35,6 +35,7 @@ from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.operations import OperationResult, no_quorum, outcome_unknown
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
+from raftctl.controller.fencing import own_endpoint
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -48,9 +49,7 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.local_services import local_services
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets
-from raftctl.mysql import admin_port
 from raftctl.mysql.accounts import ADMIN_USER, FENCER_USER
-from raftctl.mysql.client import Endpoint
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
@@ -175,15 +174,10 @@ class Node:
         mysql, services = self.config.mysql, self.config.services
         if mysql is None:
             return None, None
+        password = partial(self._password, ADMIN_USER)
         context = MysqldContext(
             me=self.name,
-            endpoint=Endpoint(
-                user=ADMIN_USER,
-                password=partial(self._password, ADMIN_USER),
-                unix_socket=mysql.socket,
-                listens=partial(admin_port.mysqld_listens, self._directory, mysql.port),
-                admin_port=partial(admin_port.remembered, self._directory),
-            ),
+            endpoint=own_endpoint(password, socket=mysql.socket, port=mysql.port, directory=self._directory),
             services=local_services(socket_path=services.socket, mysqld_unit=services.mysqld_unit),
             directory=self._directory,
             log=self.log,

@@ -12,7 +12,6 @@ import contextlib
 import signal
 import time
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -20,16 +19,16 @@ from raftctl import tls
 from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.controller.fencing import Fenced, FencingEscalation
+from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local_services import local_services
-from raftctl.hosts.services import Unit
+from raftctl.hosts.services import Unit, pause
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
-from raftctl.mysql import admin_port, group
+from raftctl.mysql import group
 from raftctl.mysql.accounts import ADMIN_USER
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.client import connect
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.observe import observe
 
@@ -77,15 +76,10 @@ class _PlannedStop:
         self._is_primary = False
         self._state: ClusterState | None = None  # None if the controller does not answer
         self._files = WatchdogFiles(config.directory)
-        self._endpoint = Endpoint(
-            user=ADMIN_USER,
-            password=load_secrets(config.secrets_file).password(ADMIN_USER),
-            unix_socket=config.mysql.socket,
-            listens=partial(admin_port.mysqld_listens, config.directory, config.mysql.port),
-            admin_port=partial(admin_port.remembered, config.directory),
-        )
+        mysql, password = config.mysql, load_secrets(config.secrets_file).password(ADMIN_USER)
+        self._endpoint = own_endpoint(password, socket=mysql.socket, port=mysql.port, directory=config.directory)
         self._services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
-        self._killer = MysqldKiller(self._services, config.mysql.socket, self._endpoint.listens, KILL_SECONDS)
+        self._killer = MysqldKiller(self._services, mysql.socket, self._endpoint.listens, KILL_SECONDS)
         self._api = ApiClient(tls.client_context(config.api.ca, config.api.cert, config.api.key))
 
     def switch_over(self, deadline: float) -> str:
@@ -195,6 +189,4 @@ class _PlannedStop:
 
 def _wait(condition: Callable[[], bool], deadline: float, complaint: str) -> None:
     while not condition():
-        if time.monotonic() >= deadline:
-            raise HostError(complaint)
-        time.sleep(POLL_SECONDS)
+        pause(deadline, complaint, seconds=POLL_SECONDS)

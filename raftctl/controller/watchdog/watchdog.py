@@ -19,11 +19,10 @@ import sys
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl.controller.fencing import Fenced, FencingEscalation, belongs_in_history
+from raftctl.controller.fencing import Fenced, FencingEscalation, belongs_in_history, own_endpoint
 from raftctl.controller.process import clock
 from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.watchdog.password import WatchdogPassword
@@ -41,9 +40,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.hosts.unit_restarter import UnitRestarter
-from raftctl.mysql import admin_port
 from raftctl.mysql.accounts import ADMIN_USER
-from raftctl.mysql.client import Endpoint
 from raftctl.mysql.sessions import WATCHER
 
 logger = logging.getLogger(__name__)
@@ -309,12 +306,11 @@ def main(settings: WatchdogSettings) -> None:
     stay_in_memory()
     password = WatchdogPassword(Path(settings.secrets_file), ADMIN_USER)
     password.watch()
-    endpoint = Endpoint(
-        user=ADMIN_USER,
-        password=password.current,
-        unix_socket=settings.mysql_socket,
-        listens=partial(admin_port.mysqld_listens, settings.directory, settings.mysql_port),
-        admin_port=partial(admin_port.remembered, settings.directory),
+    endpoint = own_endpoint(
+        password.current,
+        socket=settings.mysql_socket,
+        port=settings.mysql_port,
+        directory=settings.directory,
         program=WATCHER,
     )
     services = local_services(socket_path=settings.services_socket, mysqld_unit=settings.mysqld_unit)
