@@ -7,19 +7,13 @@ import select
 import socket
 import threading
 from collections.abc import Callable
-from typing import Protocol
+
+import paramiko
 
 _CHUNK = 1 << 16
 
 
-class Stream(Protocol):
-    def recv(self, size: int, /) -> bytes: ...
-    def sendall(self, data: bytes, /) -> None: ...
-    def close(self) -> None: ...
-    def shutdown_write(self) -> None: ...
-
-
-def as_socket(stream: Stream) -> socket.socket:
+def as_socket(stream: paramiko.Channel) -> socket.socket:
     """Return a socket that is connected to `stream` until either side closes.
 
     This is safer than a forwarded port, because other local processes cannot connect to the socket."""

@@ -101,26 +101,20 @@ class SSHHost:
         return result
 
     def _exec(self, argv: Sequence[str], *, data: bytes, deadline: float, what: str) -> CommandResult:
-        with self._session(argv, deadline, what) as channel:
-            sender = threading.Thread(target=_send, args=(channel, data), daemon=True, name="ssh-stdin")
-            sender.start()
-            result = _collect(channel, deadline)
-        if result is None:
-            raise HostError(f"{self.name}: {what} did not answer in time")
-        self._check_sudo(result)
-        return result
-
-    @contextmanager
-    def _session(self, argv: Sequence[str], deadline: float, what: str) -> Iterator[paramiko.Channel]:
         with self._translated(f"cannot run {what}"):
             connection, channel = self._open_session(deadline, what)
             try:
                 channel.settimeout(remaining(deadline))
                 channel.exec_command(shlex.join([*self._prefix(connection), *argv]))
-                yield channel
+                threading.Thread(target=_send, args=(channel, data), daemon=True, name="ssh-stdin").start()
+                result = _collect(channel, deadline)
             finally:
                 channel.close()
                 connection.sessions.release()
+        if result is None:
+            raise HostError(f"{self.name}: {what} did not answer in time")
+        self._check_sudo(result)
+        return result
 
     def _open_session(self, deadline: float, what: str) -> tuple[SSHConnection, paramiko.Channel]:
         """Open a session. If the shared connection has ended, reconnect and retry once.

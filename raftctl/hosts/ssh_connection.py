@@ -5,9 +5,7 @@ key's fingerprint. raftctl never adds a key."""
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import hashlib
 import logging
 import socket
 import subprocess
@@ -16,6 +14,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import NoReturn
 
+import msgspec
 import paramiko
 from paramiko.hostkeys import HostKeyEntry, InvalidHostKey
 
@@ -98,14 +97,7 @@ class SSHConnections:
         if not route.jumps:
             return _tcp(access, route)
         *before, last = route.jumps
-        through = SSHAccess(
-            host=last.host,
-            port=last.port,
-            user=last.user,
-            config_file=last.config_file,
-            jump=",".join(_written(hop) for hop in before),
-            become=False,
-        )
+        through = msgspec.structs.replace(last, jump=",".join(_written(hop) for hop in before))
         try:
             return self.get(through).forward(route.address, route.port, timeout=CONNECT_SECONDS)
         except (paramiko.SSHException, EOFError) as error:
@@ -175,8 +167,7 @@ def _read_line(line: str) -> list[tuple[str, paramiko.PKey]]:
 
 def fingerprint(key: paramiko.PKey) -> str:
     """Return the fingerprint in the format of `ssh-keygen -l`."""
-    digest = base64.b64encode(hashlib.sha256(key.asbytes()).digest()).decode().rstrip("=")
-    return f"SHA256:{digest} ({key.get_name()})"
+    return f"{key.fingerprint} ({key.get_name()})"
 
 
 class _Refuse(paramiko.MissingHostKeyPolicy):
