@@ -145,7 +145,7 @@ class FencingEscalation:
             raise MySQLError("cannot set super_read_only: running commits did not finish in time")
 
     def _connect(self) -> None:
-        if self._conn is None or not self._conn.is_open or self._conn.has_hung_up():
+        if self._conn is None or self._conn.has_hung_up():
             self._conn = connect(self._endpoint, connect_timeout=CONNECT_SECONDS, timeout=SESSIONS_SECONDS)
 
     @property

@@ -95,7 +95,7 @@ class Observer:
         return ProbeResult(self._session, observation=seen)
 
     def _observe(self) -> MySQLObservation:
-        if self._conn is None or not self._conn.is_open or self._conn.has_hung_up():
+        if self._conn is None or self._conn.has_hung_up():
             self._conn = self._connect()
         elif (pid := self._conn.server_pid()) and is_dying(pid):  # the connection is open, so the pid is still mysqld's
             raise ServerGone(f"{self.endpoint}: mysqld has died")

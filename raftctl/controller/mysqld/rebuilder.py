@@ -55,11 +55,8 @@ class Rebuilder:
     def begin(self, action: do.Rebuild) -> bool:
         """Start a CLONE. Return False if a retry is not due yet, or the start cannot be recorded on disk."""
         now = self.context.clock()
-        is_new = (action.donor, action.why) != (
-            self.clone_watch.donor,
-            self.clone_watch.why,
-        )  # new requests do not wait
-        if now < self.clone_watch.not_before and not is_new:
+        is_new = (action.donor, action.why) != (self.clone_watch.donor, self.clone_watch.why)
+        if now < self.clone_watch.not_before and not is_new:  # new requests do not wait
             return False
         try:
             self.clone_watch.begin(donor=action.donor, why=action.why, now=now)
