@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 from raftctl.cli.changes import DryRun, Yes, approve, show_plan
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.progress import shown
+from raftctl.cli.render import line, result
 from raftctl.errors import NoQuorumError
 
 if TYPE_CHECKING:
@@ -32,7 +34,6 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     """
     from raftctl.bootstrap.run import TIMEOUT_SECONDS
     from raftctl.bootstrap.set_up import PreflightError
-    from raftctl.cli.progress import shown
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import managed_cluster
     from raftctl.migrations.run import bootstrap as run
@@ -65,8 +66,6 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
 def show_findings(findings: Sequence[Finding]) -> None:
     """Print failed checks and warnings on stderr, one line each."""
-    from raftctl.cli.render import line
-
     for finding in findings:
         if finding.severity != "pass":
             fix = f" ({finding.fix})" if finding.fix else ""
@@ -81,7 +80,5 @@ def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> 
 
 
 def _show_report(report: BootstrapReport, output: Output) -> None:
-    from raftctl.cli.render import result
-
     done = "is set up" if report.changed else "was already set up: nothing was changed"
     result([*report.changed, f"{report.cluster} {done}; the primary is {report.primary}"], report, output)

@@ -9,8 +9,11 @@ import typer
 
 from raftctl.cli.changes import DryRun, Yes, approve, require_a_name, show_plan
 from raftctl.cli.completion import members
+from raftctl.cli.history import why_given_up
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.progress import shown
+from raftctl.cli.render import result
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 
 if TYPE_CHECKING:
@@ -51,7 +54,6 @@ def failover(options: Options, to: Target = None, dry_run: DryRun = False, yes: 
 
 
 def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: bool) -> None:
-    from raftctl.cli.progress import shown
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
 
@@ -112,8 +114,6 @@ def _wait(cluster: Cluster, before: ClusterStatus, index: int, deadline: float) 
 
 def _why(cluster: Cluster, index: int) -> str:
     """Explain why the requested member did not become the primary."""
-    from raftctl.cli.history import why_given_up
-
     try:
         return why_given_up(cluster, index) or "raftctl chose another member"
     except NoQuorumError as error:
@@ -121,8 +121,6 @@ def _why(cluster: Cluster, index: int) -> str:
 
 
 def _report(output: Output, before: ClusterStatus, after: ClusterState, seconds: float) -> None:
-    from raftctl.cli.render import result
-
     text = f"{after.primary} is now the primary of {after.cluster} (epoch {after.epoch}, {seconds:.2f} s)"
     value = {
         "primary": after.primary,

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from raftctl.cli import render
 from raftctl.cli.output import Output
 from raftctl.errors import RaftctlError, UsageError
 
@@ -17,8 +18,6 @@ Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmat
 
 def show_plan(lines: Sequence[str], output: Output) -> None:
     """Print the plan on stdout, as the result of a `--dry-run`."""
-    from raftctl.cli import render
-
     if output is Output.TABLE:
         say_plan(lines, output)
     else:
@@ -27,8 +26,6 @@ def show_plan(lines: Sequence[str], output: Output) -> None:
 
 def say_plan(lines: Sequence[str], output: Output) -> None:
     """Print the plan as a numbered list. With JSON or YAML output, print it on stderr."""
-    from raftctl.cli import render
-
     for number, text in enumerate(lines, start=1):
         render.line(f"{number}. {text}", file=sys.stdout if output is Output.TABLE else sys.stderr)
 

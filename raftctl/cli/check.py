@@ -9,6 +9,7 @@ import typer
 from raftctl.cli.app import Command
 from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.render import emit
 from raftctl.errors import RaftctlError, UsageError
 from raftctl.migrations.old_names import check_arguments
 
@@ -73,8 +74,6 @@ def check(
     if options.output is Output.TABLE:
         typer.echo(lines(verdicts))
     else:
-        from raftctl.cli.render import emit
-
         shown = [{"state": one.level.name, "text": one.text, "perfdata": one.perfdata} for one in verdicts]
         emit(shown[0] if len(shown) == 1 else shown, options.output)
     raise typer.Exit(verdicts[0].level)

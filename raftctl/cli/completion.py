@@ -7,6 +7,9 @@ from typing import Any
 
 import typer
 
+from raftctl.client.selection import Selection
+from raftctl.errors import RaftctlError
+
 
 def clusters(ctx: typer.Context) -> list[str]:
     return list(_names(ctx))
@@ -21,8 +24,6 @@ def members(ctx: typer.Context) -> list[str]:
 def _names(ctx: typer.Context) -> dict[str, list[str]]:
     """Return each cluster's member names. Ignore errors: shell completion must not print them."""
     from raftctl.client.lookup import known_clusters
-    from raftctl.client.selection import Selection
-    from raftctl.errors import RaftctlError
 
     with contextlib.suppress(RaftctlError, OSError):
         found = known_clusters(Selection(inventory=_given(ctx, "inventory")))

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import shlex
+import subprocess
+import sys
+import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -12,6 +17,7 @@ from raftctl.cli.app import App
 from raftctl.cli.changes import DryRun, Yes, approve, parse_settings, show_plan
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.render import Cell, Column, console, emit, line, result, table
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
@@ -36,7 +42,6 @@ def show(options: Options) -> None:
     """Show the current settings, and how they differ from the inventory.
 
     Example: raftctl config show"""
-    from raftctl.cli.render import Cell, Column, console, emit, line, table
     from raftctl.client.cluster import open_cluster
     from raftctl.client.lookup import OwnCluster
     from raftctl.inventory.group_settings import with_kept
@@ -130,12 +135,6 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
 
 def _in_editor(text: bytes) -> bytes:
     """Let the user edit `text` and return the result. Raises RaftctlError."""
-    import os
-    import shlex
-    import subprocess
-    import sys
-    import tempfile
-
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or ("vi" if sys.stdin.isatty() else "")
     if not editor:
         raise UsageError("cannot start an editor: there is no terminal", hint="use `raftctl config set`, or set EDITOR")
@@ -152,7 +151,6 @@ def _in_editor(text: bytes) -> bytes:
 
 
 def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
-    from raftctl.cli.render import result
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import require_operator
     from raftctl.cluster.request_bodies import SettingsRequest

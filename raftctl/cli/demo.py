@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+import configparser
+import contextlib
+import sys
+import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import NamedTuple
 
 import typer
 
-from raftctl.cli.options import Options, with_options
+from raftctl.cli import history_view, logs, render, status_view
+from raftctl.cli.history import newest
+from raftctl.cli.options import Options
+from raftctl.cli.progress import shown
+from raftctl.client.api import split_address
+from raftctl.client.cluster import Cluster, open_cluster
+from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import RaftctlError, UsageError
+from raftctl.mysql.client import Endpoint, unverified_tls
+from raftctl.sandbox.cluster import AnySandbox, Target, open_sandbox
+from raftctl.sandbox.up import bring_up
+from raftctl.sandbox.writer import Writer
 from raftctl.secret import Secret
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from raftctl.client.cluster import Cluster
-    from raftctl.cluster.status_model import ClusterStatus
-    from raftctl.mysql.client import Endpoint
-    from raftctl.sandbox.cluster import AnySandbox
-    from raftctl.sandbox.writer import Writer
 
 WAIT_SECONDS = 60.0
 PATIENCE_SECONDS = 10.0  # timeout for one write, long enough for a busy disk
@@ -27,22 +33,8 @@ ROWS_BETWEEN = 100  # rows to write between two steps of the demo
 LOG_LINES = 100
 
 
-@with_options
-def demo(_: Options, directory: Annotated[Path | None, typer.Option(hidden=True)] = None) -> None:
-    """Show a failover on a new cluster on this machine.
-
-    Starts three MySQL servers and a writer, and kills the primary. Shows that no acknowledged write is lost. Takes
-    about a minute and leaves nothing behind.
-
-    Example: raftctl sandbox demo
-    """
-    import contextlib
-    import tempfile
-
-    from raftctl.cli.progress import shown
-    from raftctl.sandbox.cluster import open_sandbox
-    from raftctl.sandbox.up import bring_up
-
+def run(directory: Path | None) -> None:
+    """Run the demo in a new sandbox below `directory`, or in a temporary directory."""
     home = directory / "sandbox" if directory else Path(tempfile.mkdtemp(prefix="raftctl-demo-"))
     try:
         home.mkdir(mode=0o700, parents=True, exist_ok=not directory)  # it must be new: the demo removes it
@@ -69,9 +61,6 @@ def _story() -> Callable[[str], None]:
 
 def _show(sandbox: AnySandbox, tell: Callable[[str], None]) -> int:
     """Run the demo and return the number of lost acknowledged rows."""
-    from raftctl.client.cluster import open_cluster
-    from raftctl.sandbox.writer import Writer
-
     cluster = open_cluster(Options(inventory=sandbox.inventory))
     login = read_option_file(sandbox.option_file)
     writer = Writer(lambda: _endpoint(cluster, login), database=login.database, patience=PATIENCE_SECONDS)
@@ -83,9 +72,6 @@ def _show(sandbox: AnySandbox, tell: Callable[[str], None]) -> int:
 
 
 def _play(sandbox: AnySandbox, cluster: Cluster, login: Login, writer: Writer, tell: Callable[[str], None]) -> int:
-    from raftctl.cli import render
-    from raftctl.sandbox.cluster import Target
-
     def require_writes() -> None:
         _require(writer.wait_for(ROWS_BETWEEN, WAIT_SECONDS), "rows are acknowledged")
 
@@ -119,11 +105,6 @@ def _play(sandbox: AnySandbox, cluster: Cluster, login: Login, writer: Writer, t
 
 def print_evidence(cluster: Cluster, writer: Writer) -> None:
     """Print status, history and logs on stderr, to help explain why the demo failed."""
-    import sys
-
-    from raftctl.cli import history_view, logs, render, status_view
-    from raftctl.cli.history import newest
-
     screen = render.console(sys.stderr)
     screen.print(status_view.draw([cluster.status()], screen.width))
     try:
@@ -144,8 +125,6 @@ class Login(NamedTuple):
 
 def read_option_file(path: Path) -> Login:
     """Read the application's account from a MySQL option file."""
-    import configparser
-
     parser = configparser.ConfigParser(interpolation=None)
     parser.read(path)
     user, password, database = (parser["client"][key].strip('"') for key in ("user", "password", "database"))
@@ -153,9 +132,6 @@ def read_option_file(path: Path) -> Login:
 
 
 def _endpoint(cluster: Cluster, login: Login) -> Endpoint | None:
-    from raftctl.client.api import split_address
-    from raftctl.mysql.client import Endpoint, unverified_tls
-
     status = cluster.status()
     row = next((m for m in status.members if m.name == status.primary), None)
     if row is None or row.mysql is None or not row.mysql.address:
@@ -185,23 +161,16 @@ def _require(good: bool, what: str) -> None:
 
 
 def _print_status(status: ClusterStatus) -> None:
-    from raftctl.cli import render
-    from raftctl.cli.status_view import draw
-
     screen = render.console()
     screen.print("")
-    screen.print(draw([status], screen.width))
+    screen.print(status_view.draw([status], screen.width))
     screen.print("")
 
 
 def _print_history(cluster: Cluster) -> None:
     """Show the last failover as `raftctl history` does."""
-    from raftctl.cli import render
-    from raftctl.cli.history import newest
-    from raftctl.cli.history_view import draw, timed
-
-    entries = timed(newest(cluster))
+    entries = history_view.timed(newest(cluster))
     epoch = max(entry.epoch for entry in entries)
     screen = render.console()
-    screen.print(draw([entry for entry in entries if entry.epoch == epoch], screen.width))
+    screen.print(history_view.draw([entry for entry in entries if entry.epoch == epoch], screen.width))
     screen.print("")

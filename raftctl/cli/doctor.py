@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from raftctl.cli.bootstrap import require_any_host
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.render import Cell, Column, console, emit, table
+from raftctl.errors import RefusedError
 
 if TYPE_CHECKING:
     from raftctl.bootstrap.checks.finding import Finding
@@ -22,10 +25,7 @@ def doctor(options: Options) -> None:
     from raftctl.bootstrap.checks.finding import failures
     from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
     from raftctl.bootstrap.run import examine
-    from raftctl.cli.bootstrap import require_any_host
-    from raftctl.cli.render import emit
     from raftctl.client.lookup import managed_cluster
-    from raftctl.errors import RefusedError
 
     cluster = managed_cluster(options)
     findings = examine(cluster, timeout=options.timeout or GATHER_SECONDS)
@@ -40,8 +40,6 @@ def doctor(options: Options) -> None:
 
 
 def _show(findings: list[Finding]) -> None:
-    from raftctl.cli.render import Cell, Column, console, table
-
     styles = {"pass": "green", "warn": "yellow", "fail": "red"}
     order = {finding.host: number for number, finding in reversed(list(enumerate(findings)))}
     rows = [

@@ -6,9 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli import render
 from raftctl.cli.completion import members
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.render import Cell, Column, console, table
+from raftctl.errors import UsageError
 
 if TYPE_CHECKING:
     from raftctl.planner.explanation import Explanation
@@ -32,9 +35,7 @@ def explain(options: Options, name: Lost = "") -> None:
 
     Example: raftctl explain db1
     """
-    from raftctl.cli import render
     from raftctl.client.cluster import open_cluster
-    from raftctl.errors import UsageError
     from raftctl.planner.explanation import Explanation
 
     cluster = open_cluster(options)
@@ -50,8 +51,6 @@ def explain(options: Options, name: Lost = "") -> None:
 
 
 def _show(found: Explanation) -> None:
-    from raftctl.cli.render import Cell, Column, console, table
-
     screen = console()
     screen.print(f"if {found.member} ({found.role}) were lost now:")
     for number, text in enumerate(found.outcome, start=1):

@@ -10,6 +10,8 @@ import typer
 from raftctl.cli.changes import DryRun, require_a_name, say_plan, show_plan
 from raftctl.cli.completion import members
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.progress import shown
+from raftctl.cli.render import result
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
@@ -52,8 +54,6 @@ def force_members(
 
     Example: raftctl force-members db4 db5 --dry-run
     """
-    from raftctl.cli.progress import shown
-    from raftctl.cli.render import result
     from raftctl.client.cluster import requester
     from raftctl.client.lookup import managed_cluster
     from raftctl.cluster.state import Engine
@@ -99,7 +99,6 @@ def _ask_and_plan(
     """Check all hosts and return the plan for `force-members`. Raises RefusedError.
 
     `names`: the surviving members. If `wakes` is true, this function first starts their controllers."""
-    from raftctl.cli.progress import shown
     from raftctl.operations import force_members as forced
     from raftctl.planner.engines import rules_for
     from raftctl.planner.forced import judge_force

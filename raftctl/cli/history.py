@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli import render
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.output import Output
 from raftctl.cluster.events import Event
@@ -40,7 +41,6 @@ def history(
 
     Example: raftctl history --since 24h
     """
-    from raftctl.cli import render
     from raftctl.cli.history_view import draw, timed
     from raftctl.client.cluster import open_cluster
 

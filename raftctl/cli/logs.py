@@ -12,6 +12,8 @@ import typer
 from raftctl.cli.completion import members
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.render import console, emit
+from raftctl.errors import HostError, NoQuorumError
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -44,9 +46,7 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
 
     Example: raftctl logs db1 db2 --since 10m
     """
-    from raftctl.cli.render import console, emit
     from raftctl.client.lookup import OwnCluster, known_cluster
-    from raftctl.errors import NoQuorumError
     from raftctl.inventory.model import ConnectionType
 
     cluster = known_cluster(options)
@@ -108,8 +108,6 @@ def _following(hosts: list[InventoryHost], read: list[list[LogLine] | str], time
 
 def _emit_each(lines: list[LogLine], output: Output) -> None:
     """Print each line as a separate JSON or YAML document, for `logs --follow`."""
-    from raftctl.cli.render import emit
-
     for line in lines:
         emit(line, output, compact=True)
 
@@ -125,7 +123,6 @@ def _read_all(
 
 
 def _read(host: InventoryHost, *, since: float | None, last: int) -> list[LogLine] | str:
-    from raftctl.errors import HostError
     from raftctl.hosts.logs import read_logs
 
     try:

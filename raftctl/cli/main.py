@@ -1,6 +1,7 @@
 """The commands of `raftctl`.
 
-To keep `raftctl --version` fast, the command modules import all libraries except typer lazily."""
+To keep `raftctl --version` fast, the command modules import all libraries except typer lazily, and so also the
+modules that need one."""
 
 from __future__ import annotations
 
@@ -125,9 +126,7 @@ for name, group in {"config": config.app, "member": member.app, "rotate": rotate
 app.add_typer(controller.app, name="controller", hidden=True)
 if find_spec("raftctl.sandbox"):  # missing on hosts: `bootstrap` does not copy it
     from raftctl.cli import sandbox
-    from raftctl.cli.demo import demo
 
-    sandbox.app.command("demo")(demo)
     app.add_typer(sandbox.app, name="sandbox")
 
 

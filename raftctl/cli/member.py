@@ -12,11 +12,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli import render
 from raftctl.cli.app import App
+from raftctl.cli.bootstrap import show_findings
 from raftctl.cli.changes import DryRun, Yes, approve, show_plan
 from raftctl.cli.completion import members
+from raftctl.cli.history import why_given_up
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
+from raftctl.cli.progress import shown
+from raftctl.cli.render import result
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
@@ -48,7 +53,6 @@ def list_(options: Options) -> None:
 
     Example: raftctl member list
     """
-    from raftctl.cli import render
     from raftctl.client.cluster import open_cluster
 
     now = open_cluster(options).status(options.timeout)
@@ -125,8 +129,6 @@ def add(
 def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) -> bool:
     """Add the member and set up its host. Return False for a dry run or an empty plan."""
     from raftctl.bootstrap.set_up import PreflightError
-    from raftctl.cli.bootstrap import show_findings
-    from raftctl.cli.progress import shown
 
     name = request.name
     request.check_passwords()
@@ -345,7 +347,6 @@ class _Request:
 
     def show_copy_warnings(self) -> None:
         """Print a warning if a copy of the primary's data would be incomplete."""
-        from raftctl.cli.bootstrap import show_findings
         from raftctl.operations.newcomer import copy_warnings
 
         show_findings(copy_warnings(self.cluster.inventory, self.now.primary or ""))
@@ -377,8 +378,6 @@ class _Request:
 
         Raises RefusedError if `under_way(state)` becomes false first: the membership change was cancelled.
         Raises RaftctlError after `--timeout` (default: `seconds`). A timeout does not cancel the change."""
-        from raftctl.cli.progress import shown
-
         deadline = time.monotonic() + (self.options.timeout or seconds)
         with shown() as progress:
             while time.monotonic() < deadline:
@@ -414,14 +413,10 @@ class _Request:
         return max(facts, key=lambda f: (f.state.incarnation, f.raft.term, f.raft.applied_index), default=None)
 
     def _why(self, state: ClusterState) -> str:
-        from raftctl.cli.history import why_given_up
-
         seen = f"{self.name} has become the primary meanwhile" if state.primary == self.name else ""
         return f": {why}" if (why := why_given_up(self.cluster, self._index) or seen) else ""
 
     def report(self, text: str, notes: list[str] | None = None) -> None:
-        from raftctl.cli.render import result
-
         value = {"member": self.name, "change": self._change, "done": True, "text": text, "notes": notes or []}
         result([text, *(notes or [])], value, self.options.output)
 

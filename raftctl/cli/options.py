@@ -22,6 +22,7 @@ from typing import Annotated, Any, get_args
 
 import typer
 
+from raftctl.cli import render
 from raftctl.cli.app import COMMON
 from raftctl.cli.completion import clusters
 from raftctl.cli.output import Output
@@ -39,8 +40,6 @@ class Options(Selection):
     verbose: bool = False
 
     def say_ignored(self, path: Path) -> None:
-        from raftctl.cli import render
-
         text = f"ignored ./{path}, because another user can change it or its directory. To use it: -i {path}"
         render.line(text, "cyan", label="note: ", file=sys.stderr)
 

@@ -8,6 +8,7 @@ import typer
 
 from raftctl.cli.changes import DryRun, show_plan
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.render import result
 
 if TYPE_CHECKING:
     from raftctl.cluster.status_model import ClusterStatus
@@ -39,7 +40,6 @@ def resume(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
 
 
 def _change(options: Options, *, paused: bool, reason: str, dry_run: bool) -> None:
-    from raftctl.cli.render import result
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import PauseRequest
 

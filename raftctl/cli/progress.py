@@ -10,6 +10,8 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 
+from raftctl.cli.render import console
+
 Report = Callable[[str, float | None], None]
 _DETAIL = "waiting: "
 
@@ -23,8 +25,6 @@ def shown(*, lines: bool = True) -> Iterator[Report]:
         yield _each_once(lambda text: sys.stderr.write(f"{text}\n")) if lines else lambda *_: None
         return
     from rich.text import Text
-
-    from raftctl.cli.render import console
 
     screen = console(sys.stderr)
     with screen.status("") as status:

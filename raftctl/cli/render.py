@@ -1,7 +1,7 @@
 """All output of the command line: tables, JSON, YAML and errors.
 
-Rich is slow to import, so functions import it only when they draw. Tables drop their least important columns on a
-narrow terminal. Colours appear only on a terminal.
+Every command imports this module, so its functions import the slow libraries only when they need them. Tables drop
+their least important columns on a narrow terminal. Colours appear only on a terminal.
 """
 
 from __future__ import annotations
@@ -12,10 +12,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TextIO
 
-import msgspec
-
 from raftctl.cli.output import Output
-from raftctl.cluster.codec import to_json
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.migrations.old_names import with_old_fields
@@ -67,6 +64,10 @@ def console(file: TextIO | None = None, *, wide: bool = False) -> Console:
 
 def emit(value: object, output: Output, *, compact: bool = False) -> None:
     """Write `value` as JSON or YAML."""
+    import msgspec
+
+    from raftctl.cluster.codec import to_json
+
     plain = with_old_fields(value)
     if output is Output.JSON:
         data = to_json(plain)

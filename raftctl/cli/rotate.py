@@ -11,6 +11,8 @@ import typer
 from raftctl.cli.app import App
 from raftctl.cli.changes import DryRun, Yes, approve, show_plan
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.progress import shown
+from raftctl.cli.render import result
 
 if TYPE_CHECKING:
     from raftctl.inventory.model import ClusterInventory
@@ -82,8 +84,6 @@ def _rotate(
     yes: bool,
     also: Callable[[ClusterInventory], str] = lambda _: "",
 ) -> None:
-    from raftctl.cli.progress import shown
-    from raftctl.cli.render import result
     from raftctl.client.lookup import managed_cluster
 
     cluster = managed_cluster(options)

@@ -11,6 +11,9 @@ import typer
 from raftctl.cli.app import App
 from raftctl.cli.changes import parse_settings
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.progress import shown
+from raftctl.cli.render import result
+from raftctl.errors import UsageError
 from raftctl.migrations.old_names import open_gate
 
 if TYPE_CHECKING:
@@ -93,8 +96,6 @@ def up(
 
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
-    from raftctl.cli.progress import shown
-    from raftctl.errors import UsageError
     from raftctl.sandbox.layout import BASE_IMAGE, Shape
     from raftctl.sandbox.up import bring_up
 
@@ -119,8 +120,6 @@ def up(
 
 
 def _report(sandbox: AnySandbox, text: str, options: Options) -> None:
-    from raftctl.cli.render import result
-
     result([text], {"members": sandbox.layout.names, "inventory": str(sandbox.inventory)}, options.output)
 
 
@@ -137,7 +136,6 @@ def add(
 
     Example: raftctl sandbox add /tmp/s
     """
-    from raftctl.cli.progress import shown
     from raftctl.sandbox.cluster import exclusive
 
     sandbox = _open(directory)
@@ -262,3 +260,18 @@ def heal(_: Options, directory: Directory) -> None:
     Example: raftctl sandbox heal /tmp/s
     """
     _open(directory).heal()
+
+
+@app.command("demo")
+@with_options
+def demo(_: Options, directory: Annotated[Path | None, typer.Option(hidden=True)] = None) -> None:
+    """Show a failover on a new cluster on this machine.
+
+    Starts three MySQL servers and a writer, and kills the primary. Shows that no acknowledged write is lost. Takes
+    about a minute and leaves nothing behind.
+
+    Example: raftctl sandbox demo
+    """
+    from raftctl.cli.demo import run
+
+    run(directory)

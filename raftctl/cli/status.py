@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli import render
 from raftctl.cli.options import Options, seconds, with_options
 from raftctl.cli.output import Output
 
@@ -43,21 +44,22 @@ def status(
 
     Example: raftctl status --watch
     """
-    from raftctl.cli import render, status_view
     from raftctl.client.cluster import status_of_all
 
     ask = status_of_all(options)
 
-    def look(width: int) -> RenderableType:
-        return status_view.draw(ask(), width, tree=tree, wide=options.wide)
+    def draw(found: list[ClusterStatus], width: int) -> RenderableType:
+        from raftctl.cli import status_view
+
+        return status_view.draw(found, width, tree=tree, wide=options.wide)
 
     if watch and options.output is Output.TABLE:
-        render.watch(look, lambda: time.sleep(interval), wide=options.wide)
+        render.watch(lambda width: draw(ask(), width), lambda: time.sleep(interval), wide=options.wide)
     while True:
         found = ask()
         if options.output is Output.TABLE:
             screen = render.console(wide=options.wide)
-            screen.print(status_view.draw(found, screen.width, tree=tree, wide=options.wide))
+            screen.print(draw(found, screen.width))
         else:
             render.emit(found[0] if len(found) == 1 else found, options.output, compact=watch)
         if not watch:

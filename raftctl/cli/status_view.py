@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+
+from rich.console import Group, RenderableType
+from rich.table import Table
+from rich.text import Text
+from rich.tree import Tree
 
 from raftctl.cli.render import Cell, Column, table
 from raftctl.cluster.advice import advice
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Engine
 from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode, MemberRow, MySQLRow
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-    from rich.text import Text
 
 _COLUMNS = (
     Column("MEMBER"),
@@ -57,9 +57,6 @@ def draw(found: Sequence[ClusterStatus], width: int, *, tree: bool = False, wide
     """Draw one cluster in full, or one line per cluster, within `width` characters.
 
     `tree` replaces the member table with a replication tree. `wide` adds columns to the member table."""
-    from rich.console import Group
-    from rich.text import Text
-
     if len(found) == 1:
         return _in_full(found[0], width, tree=tree, wide=wide)
     time = Text(f"{_now()}; `raftctl status -c NAME` shows one cluster in full", "dim")
@@ -89,10 +86,6 @@ def _now() -> str:
 
 
 def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> RenderableType:
-    from rich.console import Group
-    from rich.table import Table
-    from rich.text import Text
-
     summary = Text.assemble(
         f"{status.cluster}: ", (status.health.value, _HEALTH_STYLE[status.health]), f"; {summary_text(status)}"
     )
@@ -116,8 +109,6 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
 
 def _mixed_versions(status: ClusterStatus) -> list[Text]:
     """Return a line if the members run different releases. That is no issue: such a cluster still fails over."""
-    from rich.text import Text
-
     names: dict[str, list[str]] = {}
     for row in status.members:
         if row.raftctl_version:
@@ -137,10 +128,6 @@ def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
 
 def _tree(status: ClusterStatus) -> RenderableType:
     """Draw each member below the one that it replicates from."""
-    from rich.console import Group
-    from rich.text import Text
-    from rich.tree import Tree
-
     trees = {row.name: Tree(_leaf(row, status), guide_style="dim") for row in status.members}
     sources = {row.name: row.mysql.replicating_from for row in status.members if row.mysql}
     roots = []
@@ -153,8 +140,6 @@ def _tree(status: ClusterStatus) -> RenderableType:
 
 
 def _leaf(row: MemberRow, status: ClusterStatus) -> Text:
-    from rich.text import Text
-
     state, lag = _state(row, status), row.mysql.lag_seconds if row.mysql else None
     what = (row.role, "") if row.mysql is None and row.via else (state.text, state.style)
     behind = "" if lag is None else f", {lag:.1f} s behind"
