@@ -6,16 +6,14 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftctl.cli.changes import DryRun, Yes, approve, show_plan
+from raftctl.cli.changes import DryRun, Yes, approved, show_plan
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.progress import shown
 from raftctl.cli.render import line, result
 from raftctl.errors import NoQuorumError
 
 if TYPE_CHECKING:
     from raftctl.bootstrap.checks.finding import Finding
-    from raftctl.bootstrap.run import BootstrapReport
     from raftctl.inventory.model import ClusterInventory
 
 
@@ -47,21 +45,17 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
                 show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
                 return
             if plan.changed:
-                approve(f"Bootstrap {cluster.name}?", yes=yes, plan=plan.changed, output=options.output)
+                approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
         with shown() as progress:
-            report = run(
-                cluster,
-                progress=lambda what: progress(what, None),
-                by=requester(),
-                timeout=options.timeout or TIMEOUT_SECONDS,
-            )
+            report = run(cluster, progress=progress, by=requester(), timeout=options.timeout or TIMEOUT_SECONDS)
     except PreflightError as error:
         show_findings(error.findings)
         require_any_host(cluster, error.findings)
         raise
     open_cluster(options).status()  # saves mysqld's certificates, which `--via direct` needs later
     show_findings(report.warnings)
-    _show_report(report, options.output)
+    done = "is set up" if report.changed else "was already set up: nothing was changed"
+    result([*report.changed, f"{report.cluster} {done}; the primary is {report.primary}"], report, options.output)
 
 
 def show_findings(findings: Sequence[Finding]) -> None:
@@ -77,8 +71,3 @@ def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> 
     silent = [finding for finding in findings if finding.check == "host" and finding.severity == "fail"]
     if len(silent) == len(cluster.hosts):
         raise NoQuorumError(f"cannot reach any host of {cluster.name}: {silent[0].what}", hint=silent[0].fix)
-
-
-def _show_report(report: BootstrapReport, output: Output) -> None:
-    done = "is set up" if report.changed else "was already set up: nothing was changed"
-    result([*report.changed, f"{report.cluster} {done}; the primary is {report.primary}"], report, output)

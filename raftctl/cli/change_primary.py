@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.changes import DryRun, Yes, approve, require_a_name, show_plan
+from raftctl.cli.changes import DryRun, Yes, approved, require_a_name
 from raftctl.cli.completion import members
 from raftctl.cli.history import why_given_up
 from raftctl.cli.options import Options, with_options
@@ -64,17 +64,16 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
     request = SwitchoverRequest if kind == "switchover" else FailoverRequest
     body = request(target=to, by=requester())
     plan = cluster.post(before, f"/v1/{kind}?dry_run=1", body, timeout)
-    if dry_run:
-        show_plan(plan.get("plan", []), options.output)
+    question = f"Carry out this {kind} of {cluster.name}?"
+    if not approved(question, plan.get("plan", []), options.output, dry_run=dry_run, yes=yes):
         return
-    approve(f"Carry out this {kind} of {cluster.name}?", yes=yes, plan=plan.get("plan", []), output=options.output)
     if kind == "switchover":  # name the target: a request that arrives twice must not change the primary twice
         body = request(target=to or plan.get("target"), by=body.by)
     began = time.monotonic()
     with shown(lines=False) as progress:
-        progress(f"{kind} of {cluster.name}", None)
+        progress(f"{kind} of {cluster.name}")
         index = int(cluster.post(before, f"/v1/{kind}", body, timeout).get("index", 0))
-        progress(f"{kind} of {cluster.name} is running", None)
+        progress(f"{kind} of {cluster.name} is running")
         after = _wait(cluster, before, index, began + timeout)
     if after is None:
         raise RaftctlError(
@@ -122,10 +121,5 @@ def _why(cluster: Cluster, index: int) -> str:
 
 def _report(output: Output, before: ClusterStatus, after: ClusterState, seconds: float) -> None:
     text = f"{after.primary} is now the primary of {after.cluster} (epoch {after.epoch}, {seconds:.2f} s)"
-    value = {
-        "primary": after.primary,
-        "before": before.primary,
-        "epoch": after.epoch,
-        "seconds": round(seconds, 3),
-    }
+    value = {"primary": after.primary, "before": before.primary, "epoch": after.epoch, "seconds": round(seconds, 3)}
     result([text], value, output)

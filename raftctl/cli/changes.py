@@ -30,17 +30,21 @@ def say_plan(lines: Sequence[str], output: Output) -> None:
         render.line(f"{number}. {text}", file=sys.stdout if output is Output.TABLE else sys.stderr)
 
 
-def approve(question: str, *, yes: bool, plan: Sequence[str] = (), output: Output = Output.TABLE) -> None:
-    """Show the plan and ask the user to confirm it. `yes=True` skips both steps.
+def approved(question: str, plan: Sequence[str], output: Output, *, dry_run: bool = False, yes: bool) -> bool:
+    """Show the plan and ask the user to confirm it. `yes` skips both steps. A dry run shows it and returns False.
 
     Raises UsageError if there is no terminal. Raises RaftctlError if the user answers no."""
+    if dry_run:
+        show_plan(plan, output)
+        return False
     if yes:
-        return
+        return True
     say_plan(plan, output)
     if not sys.stdin.isatty():
         raise UsageError("cannot ask for confirmation: there is no terminal", hint="use --yes to confirm the change")
     if not typer.confirm(question, err=True):
         raise RaftctlError("not confirmed: nothing was changed")
+    return True
 
 
 def require_a_name(target: str | None) -> None:

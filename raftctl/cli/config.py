@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from raftctl.cli.app import App
-from raftctl.cli.changes import DryRun, Yes, approve, parse_settings, show_plan
+from raftctl.cli.changes import DryRun, Yes, approved, parse_settings
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
 from raftctl.cli.render import Cell, Column, console, emit, line, result, table
@@ -163,11 +163,10 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
     settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, wanted(state))
     after = as_written(settings, state.engine)
     plan = _differences(as_written(state.settings, state.engine), after)
-    if dry_run:
-        show_plan(plan or [UNCHANGED], options.output)
+    question = f"Change these settings of {cluster.name}?"
+    if not approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
         return
     if plan:
-        approve(f"Change these settings of {cluster.name}?", yes=yes, plan=plan, output=options.output)
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
     value = {"changed": bool(plan), "settings": after}

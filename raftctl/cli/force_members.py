@@ -82,11 +82,7 @@ def force_members(
             raise RefusedError(why, reason=ForceReason.PLAN_CHANGED.value, hint="run the command again")
     with shown() as progress:
         forced.force(
-            cluster,
-            plan,
-            by=requester(),
-            progress=lambda what: progress(what, None),
-            timeout=options.timeout or forced.TIMEOUT_SECONDS,
+            cluster, plan, by=requester(), progress=progress, timeout=options.timeout or forced.TIMEOUT_SECONDS
         )
     text = f"{plan.target} is the primary of {cluster.name} now"
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
@@ -104,7 +100,7 @@ def _ask_and_plan(
     from raftctl.planner.forced import judge_force
 
     with shown() as progress:
-        progress("asking every host by API, MySQL and SSH", None)
+        progress("asking every host by API, MySQL and SSH")
         if wakes:
             forced.wake(cluster, names)
         probes = forced.probe_survivors(cluster, names)

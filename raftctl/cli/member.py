@@ -15,7 +15,7 @@ import typer
 from raftctl.cli import render
 from raftctl.cli.app import App
 from raftctl.cli.bootstrap import show_findings
-from raftctl.cli.changes import DryRun, Yes, approve, show_plan
+from raftctl.cli.changes import DryRun, Yes, approved, show_plan
 from raftctl.cli.completion import members
 from raftctl.cli.history import why_given_up
 from raftctl.cli.options import Options, with_options
@@ -150,7 +150,7 @@ def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) 
             return False
         request.carry_out(lambda s: name in s.members, lambda _: True, DECISION_SECONDS)
     with shown() as progress:
-        newcomer.set_up(request.state(), lambda what: progress(what, None))
+        newcomer.set_up(request.state(), progress)
     return True
 
 
@@ -358,14 +358,10 @@ class _Request:
 
     def approved(self, question: str, plan: list[str], *, dry_run: bool, yes: bool) -> bool:
         """Show the plan and ask for confirmation. Return False for a dry run or an empty plan."""
-        if dry_run:
-            show_plan(plan, self.options.output)
-            return False
-        if plan[0].startswith("nothing"):
+        if not dry_run and plan[0].startswith("nothing"):
             self.report(plan[0])
             return False
-        approve(f"{question} {self.cluster.name}?", yes=yes, plan=plan, output=self.options.output)
-        return True
+        return approved(f"{question} {self.cluster.name}?", plan, self.options.output, dry_run=dry_run, yes=yes)
 
     def carry_out(self, done: Until, under_way: Until, seconds: float) -> None:
         """Request the membership change, then call `wait` with the same arguments."""
@@ -391,7 +387,7 @@ class _Request:
                             reason="not-achieved",
                             hint="see `raftctl history` and `raftctl status`",
                         )
-                    progress(f"waiting: {self.name}: {_doing(self.cluster, facts, self.name)}", None)
+                    progress(f"waiting: {self.name}: {_doing(self.cluster, facts, self.name)}")
                 time.sleep(POLL_SECONDS)
         raise RaftctlError(
             f"`member {self._change} {self.name}` has not finished in time; it continues in the background",

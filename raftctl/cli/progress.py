@@ -9,16 +9,20 @@ import contextlib
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from typing import Protocol
 
 from raftctl.cli.render import console
 
-Report = Callable[[str, float | None], None]
 _DETAIL = "waiting: "
+
+
+class Report(Protocol):
+    def __call__(self, what: str, done: float | None = None, /) -> None: ...
 
 
 @contextlib.contextmanager
 def shown(*, lines: bool = True) -> Iterator[Report]:
-    """Show progress during the `with` block. Yields `report(what, fraction or None)`.
+    """Show progress during the `with` block. Yields `report(what)`, which also takes the fraction done.
 
     If `lines` is false, a terminal shows only a temporary status line, and a file or pipe gets nothing."""
     if not sys.stderr.isatty():
@@ -30,7 +34,7 @@ def shown(*, lines: bool = True) -> Iterator[Report]:
     with screen.status("") as status:
         keep = _each_once(lambda text: screen.print(text, style="dim")) if lines else lambda *_: None
 
-        def report(what: str, done: float | None) -> None:
+        def report(what: str, done: float | None = None) -> None:
             host, _, phase = what.partition(": ")
             keep(phase if phase and " " not in host and not what.startswith(_DETAIL) else what, done)
             text = what.removeprefix(_DETAIL) + ("" if done is None else f" {done:4.0%}")
@@ -44,7 +48,7 @@ def _each_once(write: Callable[[str], object]) -> Report:
     written: set[str] = set()
     lock = threading.Lock()
 
-    def report(what: str, done: float | None) -> None:  # noqa: ARG001 (a log needs no percentage)
+    def report(what: str, done: float | None = None) -> None:  # noqa: ARG001 (a log needs no percentage)
         with lock:
             if what not in written and not what.startswith(_DETAIL):
                 written.add(what)

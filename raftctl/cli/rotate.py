@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import functools
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from raftctl.cli.app import App
-from raftctl.cli.changes import DryRun, Yes, approve, show_plan
+from raftctl.cli.changes import DryRun, Yes, approved
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.progress import shown
 from raftctl.cli.render import result
@@ -38,25 +36,18 @@ def certificates(options: Options, authority: Authority = False, dry_run: DryRun
 
     Example: raftctl rotate certificates --dry-run
     """
-    from raftctl.operations import certificate_rotation
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.operations import certificate_rotation as rotation
 
-    plan = functools.partial(certificate_rotation.plan_certificates, authority=authority)
-    carry_out = functools.partial(certificate_rotation.rotate_certificates, authority=authority)
-
-    def also(cluster: ClusterInventory) -> str:
-        new_authority = authority or certificate_rotation.is_unfinished(cluster.credentials)
-        return ", and its ca.crt to HAProxy and Prometheus" if new_authority else ""
-
-    _rotate(
-        options,
-        "certificates",
-        plan,
-        carry_out,
-        certificate_rotation.TIMEOUT_SECONDS,
-        dry_run=dry_run,
-        yes=yes,
-        also=also,
-    )
+    cluster = managed_cluster(options)
+    plan = rotation.plan_certificates(cluster, authority=authority)
+    if not approved(f"Replace the certificates of {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
+        return
+    new_authority = authority or rotation.is_unfinished(cluster.credentials)
+    timeout = options.timeout or rotation.TIMEOUT_SECONDS
+    with shown() as progress:
+        rotation.rotate_certificates(cluster, authority=authority, progress=progress, timeout=timeout)
+    _report(options, cluster, "certificates", ", and its ca.crt to HAProxy and Prometheus" if new_authority else "")
 
 
 @app.command()
@@ -68,32 +59,19 @@ def passwords(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
     Example: raftctl rotate passwords --dry-run
     """
+    from raftctl.client.lookup import managed_cluster
     from raftctl.operations.password_rotation import TIMEOUT_SECONDS, plan_passwords, rotate_passwords
 
-    _rotate(options, "passwords", plan_passwords, rotate_passwords, TIMEOUT_SECONDS, dry_run=dry_run, yes=yes)
-
-
-def _rotate(
-    options: Options,
-    what: str,
-    plan: Callable[[ClusterInventory], list[str]],
-    carry_out: Callable[..., None],
-    seconds: float,
-    *,
-    dry_run: bool,
-    yes: bool,
-    also: Callable[[ClusterInventory], str] = lambda _: "",
-) -> None:
-    from raftctl.client.lookup import managed_cluster
-
     cluster = managed_cluster(options)
-    steps = plan(cluster)
-    if dry_run:
-        show_plan(steps, options.output)
+    plan = plan_passwords(cluster)
+    if not approved(f"Replace the passwords of {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
         return
-    approve(f"Replace the {what} of {cluster.name}?", yes=yes, plan=steps, output=options.output)
-    copy = f"copy {cluster.credentials} to the other machines where you run raftctl{also(cluster)}"
     with shown() as progress:
-        carry_out(cluster, progress=lambda step: progress(step, None), timeout=options.timeout or seconds)
+        rotate_passwords(cluster, progress=progress, timeout=options.timeout or TIMEOUT_SECONDS)
+    _report(options, cluster, "passwords")
+
+
+def _report(options: Options, cluster: ClusterInventory, what: str, also: str = "") -> None:
+    copy = f"copy {cluster.credentials} to the other machines where you run raftctl{also}"
     text = f"replaced the {what} of {cluster.name}; {copy}"
     result([text], {"done": True, "text": text}, options.output)
