@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from raftctl.hosts.logs import LogLine
     from raftctl.inventory.model import ClusterInventory, InventoryHost
 
+    Answers = dict[str, list[LogLine] | str]  # each host's lines, or the error
+
 Names = Annotated[
     list[str] | None,
     typer.Argument(metavar="NAME...", autocompletion=members, help="Show only these members [default: all]."),
@@ -57,19 +59,18 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
     timeout = options.timeout or READ_SECONDS
     count = last or (200 if since is None else 0)
     found = _read_all(hosts, since=since, last=count, timeout=timeout)
-    errors = [f"{host.name}: {answer}" for host, answer in zip(hosts, found, strict=True) if isinstance(answer, str)]
-    for error in errors:
-        typer.echo(f"warning: {error}", err=True)
+    errors = {name: answer for name, answer in found.items() if isinstance(answer, str)}
+    for name, error in errors.items():
+        typer.echo(f"warning: {name}: {error}", err=True)
     if len(errors) == len(hosts):
         raise NoQuorumError(f"cannot read the logs of any host of {cluster.name}", hint="see `raftctl doctor`")
     lines = _merged(found)[-count:]
-    names_shown = [host.name for host in hosts]
     screen = console()
     if follow:
         for more in itertools.chain([lines], _following(hosts, found, timeout)):
-            _show(more, names_shown, screen) if options.output is Output.TABLE else _emit_each(more, options.output)
+            _show(more, list(found), screen) if options.output is Output.TABLE else _emit_each(more, options.output)
     elif options.output is Output.TABLE:
-        _show(lines, names_shown, screen)
+        _show(lines, list(found), screen)
     else:
         emit(lines, options.output)
 
@@ -77,32 +78,29 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
 def print_last(cluster: ClusterInventory, count: int, screen: Console) -> None:
     """Print the last `count` log lines of all hosts that answer."""
     found = _read_all(list(cluster.hosts), since=None, last=count, timeout=READ_SECONDS)
-    _show(_merged(found)[-count:], [host.name for host in cluster.hosts], screen)
+    _show(_merged(found)[-count:], list(found), screen)
 
 
-def _merged(found: list[list[LogLine] | str]) -> list[LogLine]:
-    lines = [line for answer in found if not isinstance(answer, str) for line in answer]
+def _merged(found: Answers) -> list[LogLine]:
+    lines = [line for answer in found.values() if not isinstance(answer, str) for line in answer]
     return sorted(lines, key=lambda line: line.at)
 
 
-def _following(hosts: list[InventoryHost], read: list[list[LogLine] | str], timeout: float) -> Iterator[list[LogLine]]:
+def _following(hosts: list[InventoryHost], read: Answers, timeout: float) -> Iterator[list[LogLine]]:
     """Yield the hosts' new log lines about every second. `read`: the lines read so far."""
     from raftctl.hosts.logs import Unseen
 
     # The hosts' clocks differ, so compare with the lines already read, not with this machine's time.
-    unseen = [Unseen([] if isinstance(lines, str) else lines) for lines in read]
-    complaints = [lines if isinstance(lines, str) else "" for lines in read]
+    unseen = {name: Unseen([] if isinstance(lines, str) else lines) for name, lines in read.items()}
     while True:
         time.sleep(FOLLOW_SECONDS)
-        answers = _read_all(hosts, since=None, last=FOLLOW_LINES, timeout=timeout)
+        before, read = read, _read_all(hosts, since=None, last=FOLLOW_LINES, timeout=timeout)
         new: list[LogLine] = []
-        for number, answer in enumerate(answers):
-            complaint = answer if isinstance(answer, str) else ""
-            if complaint and complaint != complaints[number]:
-                typer.echo(f"warning: {hosts[number].name}: {complaint}", err=True)
-            complaints[number] = complaint
+        for name, answer in read.items():
             if not isinstance(answer, str):
-                new += unseen[number].of(answer)
+                new += unseen[name].of(answer)
+            elif answer != before[name]:
+                typer.echo(f"warning: {name}: {answer}", err=True)
         yield sorted(new, key=lambda line: line.at)
 
 
@@ -112,23 +110,18 @@ def _emit_each(lines: list[LogLine], output: Output) -> None:
         emit(line, output, compact=True)
 
 
-def _read_all(
-    hosts: list[InventoryHost], *, since: float | None, last: int, timeout: float
-) -> list[list[LogLine] | str]:
+def _read_all(hosts: list[InventoryHost], *, since: float | None, last: int, timeout: float) -> Answers:
     """Read all logs within `timeout` seconds. For a host that fails, return the error."""
     from raftctl.client.api import in_parallel
-
-    found = in_parallel({host.name: host for host in hosts}, lambda host: _read(host, since=since, last=last), timeout)
-    return list(found.values())
-
-
-def _read(host: InventoryHost, *, since: float | None, last: int) -> list[LogLine] | str:
     from raftctl.hosts.logs import read_logs
 
-    try:
-        return read_logs(host, since=since, last=last)
-    except HostError as error:
-        return str(error).removeprefix(f"{host.name}: ")
+    def read(host: InventoryHost) -> list[LogLine] | str:
+        try:
+            return read_logs(host, since=since, last=last)
+        except HostError as error:
+            return str(error).removeprefix(f"{host.name}: ")
+
+    return in_parallel({host.name: host for host in hosts}, read, timeout)
 
 
 def _show(lines: list[LogLine], hosts: list[str], screen: Console) -> None:

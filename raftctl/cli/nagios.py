@@ -75,51 +75,45 @@ class Topic(enum.StrEnum):
     CONTROLLERS = "controllers"
 
 
-_CODES = {
-    Topic.ALL: frozenset(IssueCode) - {IssueCode.REPLICA_LAGGING},
-    Topic.QUORUM: frozenset({IssueCode.NO_QUORUM}),
-    Topic.PRIMARY: frozenset(
-        {
-            IssueCode.NOT_INITIALIZED,
-            IssueCode.CHANGE_UNDER_WAY,
-            IssueCode.NO_PRIMARY,
-            IssueCode.PRIMARY_NOT_WRITABLE,
-            IssueCode.PRIMARY_UNREACHABLE,
-            IssueCode.TWO_WRITABLE,
-            IssueCode.TWO_BRANCHES,
-            IssueCode.CONNECTIONS_USED_UP,
-            IssueCode.DATA_DAMAGED,
-        }
-    ),
-    Topic.REPLICATION: frozenset(
-        {
-            IssueCode.ACKS_SHORT,
-            IssueCode.SEMI_SYNC_OFF,
-            IssueCode.MYSQLD_DOWN,
-            IssueCode.MYSQLD_UNRESPONSIVE,
-            IssueCode.DISK_STALLED,
-            IssueCode.DISK_FULL,
-            IssueCode.DATA_DAMAGED,
-            IssueCode.MYSQLD_UNKNOWN,
-            IssueCode.FENCED,
-            IssueCode.JOINING,
-            IssueCode.REBUILDING,
-            IssueCode.REPLICA_NOT_REPLICATING,
-            IssueCode.NOT_IN_SYNC_SET,
-            IssueCode.NOT_ACKNOWLEDGING,
-            IssueCode.ERRANT_TRANSACTIONS,
-            IssueCode.MYSQLD_CERTIFICATE,
-        }
-    ),
-    Topic.LAG: frozenset[IssueCode](),
-    Topic.CONTROLLERS: frozenset(
-        {
-            IssueCode.MEMBER_UNREACHABLE,
-            IssueCode.NO_LEADER_CONTACT,
-            IssueCode.NOT_A_MEMBER,
-            IssueCode.CERTIFICATE_EXPIRES,
-        }
-    ),
+_CODES: dict[Topic, set[IssueCode]] = {
+    Topic.ALL: set(IssueCode) - {IssueCode.REPLICA_LAGGING},
+    Topic.QUORUM: {IssueCode.NO_QUORUM},
+    Topic.PRIMARY: {
+        IssueCode.NOT_INITIALIZED,
+        IssueCode.CHANGE_UNDER_WAY,
+        IssueCode.NO_PRIMARY,
+        IssueCode.PRIMARY_NOT_WRITABLE,
+        IssueCode.PRIMARY_UNREACHABLE,
+        IssueCode.TWO_WRITABLE,
+        IssueCode.TWO_BRANCHES,
+        IssueCode.CONNECTIONS_USED_UP,
+        IssueCode.DATA_DAMAGED,
+    },
+    Topic.REPLICATION: {
+        IssueCode.ACKS_SHORT,
+        IssueCode.SEMI_SYNC_OFF,
+        IssueCode.MYSQLD_DOWN,
+        IssueCode.MYSQLD_UNRESPONSIVE,
+        IssueCode.DISK_STALLED,
+        IssueCode.DISK_FULL,
+        IssueCode.DATA_DAMAGED,
+        IssueCode.MYSQLD_UNKNOWN,
+        IssueCode.FENCED,
+        IssueCode.JOINING,
+        IssueCode.REBUILDING,
+        IssueCode.REPLICA_NOT_REPLICATING,
+        IssueCode.NOT_IN_SYNC_SET,
+        IssueCode.NOT_ACKNOWLEDGING,
+        IssueCode.ERRANT_TRANSACTIONS,
+        IssueCode.MYSQLD_CERTIFICATE,
+    },
+    Topic.LAG: set(),
+    Topic.CONTROLLERS: {
+        IssueCode.MEMBER_UNREACHABLE,
+        IssueCode.NO_LEADER_CONTACT,
+        IssueCode.NOT_A_MEMBER,
+        IssueCode.CERTIFICATE_EXPIRES,
+    },
 }
 
 
@@ -150,11 +144,7 @@ def lines(results: Sequence[CheckResult]) -> str:
 
 
 def judge(
-    status: ClusterStatus,
-    topic: Topic,
-    *,
-    warning: Range = LAG_WARNING,
-    critical: Range = LAG_CRITICAL,
+    status: ClusterStatus, topic: Topic, *, warning: Range = LAG_WARNING, critical: Range = LAG_CRITICAL
 ) -> CheckResult:
     """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
     problems = list(_issues(status, _CODES[topic] | {IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN}))
@@ -212,7 +202,7 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
         case Topic.REPLICATION:
             return f"{len(_working(status))} of {len(_replicas(status))} replicas replicate"
         case Topic.LAG:
-            return f"largest lag {max(_lags(status), default=0.0):.1f} s"
+            return f"largest lag {max(_lags(status).values(), default=0.0):.1f} s"
         case Topic.CONTROLLERS:
             return f"{_controllers(status)} of {len(status.members)} controllers answer"
         case _:
@@ -226,9 +216,10 @@ def _working(status: ClusterStatus) -> list[MemberRow]:
     return [row for row in _replicas(status) if row.mysql and row.mysql.state == MySQLState.REPLICA]
 
 
-def _lags(status: ClusterStatus) -> list[float]:
-    found = (row.mysql.lag_seconds for row in _replicas(status) if row.mysql is not None)
-    return [lag for lag in found if lag is not None]
+def _lags(status: ClusterStatus) -> dict[str, float]:
+    """Return the lag of each replica for which it is known."""
+    found = {row.name: row.mysql.lag_seconds for row in _replicas(status) if row.mysql is not None}
+    return {name: lag for name, lag in found.items() if lag is not None}
 
 
 def _controllers(status: ClusterStatus) -> int:
@@ -249,9 +240,8 @@ def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Ran
         yield f"replicas={len(_working(status))};;;0;{len(_replicas(status))}"
         yield f"transactions_at_risk={_or_unknown(status.at_risk.transactions)};;;0"
     if every or topic is Topic.LAG:
-        for row in _replicas(status):
-            if row.mysql is not None and row.mysql.lag_seconds is not None:
-                yield f"{row.name}_lag={row.mysql.lag_seconds:.3f}s;{warning};{critical};0"
+        for name, lag in _lags(status).items():
+            yield f"{name}_lag={lag:.3f}s;{warning};{critical};0"
     if every or topic is Topic.CONTROLLERS:
         yield f"controllers={_controllers(status)};;;0;{len(status.members)}"
 
