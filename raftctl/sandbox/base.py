@@ -152,8 +152,7 @@ class AnySandbox(abc.ABC):
         """Send SIGSTOP and wait until all processes have stopped."""
         host = self.host(name)
         if target is Target.HOST:
-            if not host.is_on():
-                raise self._is_down(host)
+            self._require_on(host)
             host.freeze(timeout=CALL_S)
             return
         unit = self._unit(host, target)
@@ -167,8 +166,7 @@ class AnySandbox(abc.ABC):
         """Undo `freeze` with SIGCONT."""
         host = self.host(name)
         if target is Target.HOST:
-            if not host.is_on():
-                raise self._is_down(host)
+            self._require_on(host)
             host.thaw()
             return
         unit = self._unit(host, target)
@@ -215,11 +213,11 @@ class AnySandbox(abc.ABC):
         self._require_running(host)
         return Unit(target.value)
 
-    def _is_down(self, host: MemberHost) -> HostError:
-        return HostError(f"{host.name} is down", hint=f"`raftctl sandbox start {self.directory} {host.name}`")
+    def _require_on(self, host: MemberHost) -> None:
+        if not host.is_on():
+            raise HostError(f"{host.name} is down", hint=f"`raftctl sandbox start {self.directory} {host.name}`")
 
     def _require_running(self, host: MemberHost) -> None:
-        if not host.is_on():
-            raise self._is_down(host)
+        self._require_on(host)
         if host.is_frozen():
             raise HostError(f"{host.name} is frozen", hint=f"`raftctl sandbox thaw {self.directory} {host.name}`")

@@ -74,8 +74,7 @@ class Layout(msgspec.Struct, frozen=True):
         for member in self.members:
             if member.name == name:
                 return member
-        known = ", ".join(member.name for member in self.members)
-        raise UsageError(f"{name} is not a member of this sandbox", hint=f"its members are {known}")
+        raise UsageError(f"{name} is not a member of this sandbox", hint=f"its members are {', '.join(self.names)}")
 
     @property
     def shape(self) -> Shape:
@@ -172,44 +171,31 @@ def save(directory: Path, layout: Layout) -> None:
 
 def inventory(directory: Path, layout: Layout) -> str:
     """Return the sandbox as an Ansible inventory."""
+    access = {"ansible_connection": "local"}
     if layout.image:
-        return _containers(directory, layout)
-    hosts = {}
-    for member in layout.members:
-        home = directory / member.name
-        variables: dict[str, Any] = {
-            "ansible_host": member.address,
-            "raftctl_dir": str(home),
-            "raftctl_raft_port": member.raft_port,
-            "raftctl_api_port": member.api_port,
-            "raftctl_services": str(home / "run" / "supervisor.sock"),
+        access = {
+            "ansible_user": CONTAINER_USER,
+            "ansible_ssh_private_key_file": str(directory / KEY_FILE),
+            "ansible_ssh_common_args": f"-o UserKnownHostsFile={directory / KNOWN_HOSTS_FILE}",
         }
-        if member.witness:
-            variables["raftctl_role"] = "witness"
-        else:
-            variables["raftctl_mysql_port"] = member.mysql_port
-            variables["raftctl_mysql_socket"] = str(layout.place(directory, member).socket)
-        hosts[member.name] = variables
-    return _document({"ansible_connection": "local", "raftctl": _nested(layout.settings)}, hosts)
+    hosts = {member.name: _host_variables(directory, layout, member) for member in layout.members}
+    cluster = {"vars": {**access, "raftctl": _nested(layout.settings)}, "hosts": hosts}
+    return str(yaml.safe_dump({"all": {"children": {CLUSTER: cluster}}}, sort_keys=False))
 
 
-def _containers(directory: Path, layout: Layout) -> str:
-    hosts: dict[str, dict[str, Any]] = {member.name: {"ansible_host": member.address} for member in layout.members}
-    for member in layout.members:
-        if member.witness:
-            hosts[member.name]["raftctl_role"] = "witness"
-    variables = {
-        "ansible_user": CONTAINER_USER,
-        "ansible_ssh_private_key_file": str(directory / KEY_FILE),
-        "ansible_ssh_common_args": f"-o UserKnownHostsFile={directory / KNOWN_HOSTS_FILE}",
-        "raftctl": _nested(layout.settings),
-    }
-    return _document(variables, hosts)
-
-
-def _document(variables: Mapping[str, Any], hosts: Mapping[str, Any]) -> str:
-    document = {"all": {"children": {CLUSTER: {"vars": variables, "hosts": hosts}}}}
-    return str(yaml.safe_dump(document, sort_keys=False))
+def _host_variables(directory: Path, layout: Layout, member: SandboxMember) -> dict[str, Any]:
+    variables: dict[str, Any] = {"ansible_host": member.address}
+    if not layout.image:  # a container has the default paths and ports
+        variables["raftctl_dir"] = str(directory / member.name)
+        variables["raftctl_raft_port"] = member.raft_port
+        variables["raftctl_api_port"] = member.api_port
+        variables["raftctl_services"] = str(directory / member.name / "run" / "supervisor.sock")
+    if member.witness:
+        variables["raftctl_role"] = "witness"
+    elif not layout.image:
+        variables["raftctl_mysql_port"] = member.mysql_port
+        variables["raftctl_mysql_socket"] = str(layout.place(directory, member).socket)
+    return variables
 
 
 def _nested(settings: Mapping[str, str]) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
+import itertools
 import json
 import os
 import random
@@ -32,12 +33,10 @@ _PORTS = range(20000, 32000)
 
 def free_ports(count: int, *, taken: Collection[int] = ()) -> list[int]:
     """Return different TCP ports that are free now and not in `taken`."""
-    found: list[int] = []
-    for port in random.sample(_PORTS, len(_PORTS)):
-        if len(found) == count:
-            return found
-        if port not in taken and is_free(port):
-            found.append(port)
+    free = (port for port in random.sample(_PORTS, len(_PORTS)) if port not in taken and is_free(port))
+    found = list(itertools.islice(free, count))
+    if len(found) == count:
+        return found
     raise HostError(f"cannot find {count} free TCP ports from {_PORTS.start} to {_PORTS.stop - 1}")
 
 
