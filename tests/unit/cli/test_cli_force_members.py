@@ -62,6 +62,9 @@ class Hosts:
 
         return SimpleNamespace(**{action: note(action) for action in ("start", "stop", "kill", "mask", "unmask")})
 
+    def kill_mysqld(self, host, **_):
+        self.done.append(f"kill mysqld of {host.name}")
+
     def reach(self, host):
         return SimpleNamespace(read_file=lambda _: None if host.name == self.installed_again else b"")
 
@@ -94,6 +97,7 @@ class Hosts:
         monkeypatch.setattr(force_members, "probe_survivors", lambda *_: planned)
         monkeypatch.setattr(force_members, "_ask_all", lambda *_: later)
         monkeypatch.setattr(force_members, "_secrets", lambda _: None)
+        monkeypatch.setattr(force_members, "kill_mysqld", self.kill_mysqld)
         monkeypatch.setattr(force_members, "_wait_until_writable", lambda *_, **__: None)
         for name in ("reach", "services_of", "own_endpoint", "log_in", "stop_receiving", "observe", "run_on_host"):
             monkeypatch.setattr(force_members, name, getattr(self, name))
