@@ -255,7 +255,7 @@ def partition(
 @app.command("heal")
 @with_options
 def heal(_: Options, directory: Directory) -> None:
-    """End all network partitions, so that all members reach each other again.
+    """End all network partitions.
 
     Example: raftctl sandbox heal /tmp/s
     """
