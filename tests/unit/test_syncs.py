@@ -70,11 +70,15 @@ def test_the_script_that_writes_over_ssh_syncs_in_the_same_order(tmp_path: Path)
     assert rest == ["content", str(file.parent), "file"]
 
 
-def test_an_installed_program_is_synced(tmp_path: Path) -> None:
+def test_an_installed_program_is_synced_before_and_after_it_becomes_current(tmp_path: Path) -> None:
     (tmp_path / "raftctl").write_text("the program\n")
     package = LocalHost("db1").run(["tar", "-cz", "-C", str(tmp_path), "raftctl"], timeout=60).stdout
-    arguments, show = (f"{tmp_path}/opt", "1.1.0-abc", "true"), f"cat {tmp_path}/opt/raftctl"
-    assert run_script(runtime._INSTALL, *arguments, data=package, sync=show, directory=tmp_path) == ["the program"]
+    arguments, show = (
+        (f"{tmp_path}/opt", "1.1.0-abc", "true"),
+        f"cat {tmp_path}/opt/raftctl 2>/dev/null || echo no link",
+    )
+    seen = run_script(runtime._INSTALL, *arguments, data=package, sync=show, directory=tmp_path)
+    assert seen == ["no link", "the program"]
 
 
 def test_a_new_raft_log_is_synced_with_all_its_new_directories(tmp_path: Path) -> None:

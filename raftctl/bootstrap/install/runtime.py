@@ -59,6 +59,7 @@ tar -xz -C "$new" -f -
 "$3" -I -m compileall -qq -x '/pygments/(lexers|styles)/(?!__init__|_mapping)' "$new/lib" || :
 rm -rf "$final"
 mv -T "$new" "$final"
+sync  # a power cut must not leave the link to a program that is not on disk
 ln -sfn "$2/raftctl" "$1/.link-$$"
 mv -T "$1/.link-$$" "$1/raftctl"
 sync
