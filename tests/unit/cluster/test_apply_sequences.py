@@ -78,6 +78,8 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             return c.BeginRebuild(based_on=based_on, member=name, server_uuid="u")
         case c.LearnCertificate:
             return c.LearnCertificate(member=name, certificate=ServerCertificate(draw(st.binary(max_size=1))))
+        case c.RaiseVersion:
+            return c.RaiseVersion(based_on=based_on, version=draw(st.integers(1, 4)), program="9.0.0")
         case c.Record:
             return c.Record(kind="note", member=name, epoch=1)
         case c.ChangeSettings:
