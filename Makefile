@@ -12,7 +12,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 CHECKED := raftctl tests docs
 
-.PHONY: help demo test test-all lint types unit quick core integration server long simulate mutants \
+.PHONY: help demo test test-all lint types unit search quick core integration server long simulate mutants \
   bench bench-raft bench-hogs chaos docs reference pictures lock release add-release clean
 
 help: ## list the targets
@@ -46,7 +46,7 @@ demo: $(READY) ## a cluster on this machine that survives its primary
 
 test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, some on real MySQL and real clusters
 
-test-all: test integration ## `make test`, then the others that this machine can run, except those marked `long`
+test-all: test search integration ## `make test`, then the others that this machine can run, except those marked `long`
 
 lint: $(READY) ## style and common mistakes
 	$(BIN)/ruff check $(CHECKED)
@@ -58,7 +58,10 @@ types: $(READY) ## strict types
 FAST := tests/unit tests/scenarios tests/simulation tests/compatibility
 unit: $(READY) ## fast tests without MySQL: logic, scenarios, simulation, compatibility with earlier releases
 	@# Some tests only wait, so two cores have time for three workers.
-	$(BIN)/pytest $(FAST) -m 'fast and not long' -n 3 --dist worksteal -q
+	$(BIN)/pytest $(FAST) -m 'fast and not search and not long' -n 3 --dist worksteal -q
+
+search: $(READY) ## the simulations that compute for long
+	$(BIN)/pytest $(FAST) -m 'search and not long' -n 2 --dist worksteal -q
 
 # Two workers, each with one cluster at a time. They take the files in this order. The longest come first and the
 # shortest last, so both end at about the same time.

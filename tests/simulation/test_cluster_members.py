@@ -21,6 +21,7 @@ BATCHES = 5
 
 @pytest.mark.parametrize("batch", range(BATCHES))
 @pytest.mark.parametrize("world", [MemberWorld, ForcedWorld])
+@pytest.mark.search
 def test_no_seed_breaks_a_rule(world: type[MemberWorld], batch: int) -> None:
     first, last = map(int, SEEDS.split("-"))
     for seed in range(first, last)[batch::BATCHES]:
@@ -45,6 +46,7 @@ def test_a_seed_that_once_got_stuck_recovers(seed: int) -> None:
     assert world.unhealed() == ""
 
 
+@pytest.mark.search
 def test_forced_memberships_happen_and_lose_writes() -> None:
     """Otherwise the check of the reported losses would prove nothing."""
     forced = lost = not_needed = 0

@@ -85,6 +85,7 @@ def _by_name(mutation: Mutation) -> str:
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=_by_name)
+@pytest.mark.search
 def test_each_schedule_passes_without_its_mutation(mutation: Mutation) -> None:
     for seed in range(10):
         try:
@@ -112,6 +113,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
     assert first.lines == second.lines
 
 
+@pytest.mark.search
 def test_the_seeds_produce_all_kinds_of_decisions() -> None:
     """The first hundred runs must contain all kinds of decisions, and some more without acknowledgements."""
     missing = {

@@ -50,10 +50,18 @@ def _by_name(value: Start | type[Rules]) -> str:
 
 
 @pytest.mark.parametrize("start", STARTS, ids=_by_name)
+@pytest.mark.search
 def test_no_interleaving_breaks_a_rule(start: Start) -> None:
     explored = explore(start, depth=DEPTH + 2 * (start.data == 2), states_max=STATES_MAX)
     assert explored.violation is None, "\n".join((*explored.trace, str(explored.violation)))
     assert explored.states > 1000
+
+
+@pytest.mark.parametrize("start", STARTS, ids=_by_name)
+def test_nor_does_one_that_is_two_steps_shorter(start: Start) -> None:
+    explored = explore(start, depth=DEPTH - 2 + 2 * (start.data == 2), states_max=STATES_MAX)
+    assert explored.violation is None, "\n".join((*explored.trace, str(explored.violation)))
+    assert explored.states > 100
 
 
 @pytest.mark.parametrize("rules", BROKEN, ids=_by_name)

@@ -45,12 +45,14 @@ def test_every_life_ends_in_an_open_group_without_a_lost_write(size: int) -> Non
     assert lives.stuck == ()
 
 
+@pytest.mark.search
 def test_no_interleaving_with_changes_of_members_loses_a_write() -> None:
     explored = explore(depth=4, wishes=2)
     assert explored.violation is None, "\n".join((*explored.trace, str(explored.violation)))
 
 
 @pytest.mark.parametrize("size", [2, 3])
+@pytest.mark.search
 def test_every_life_with_changes_of_members_ends_in_an_open_group(size: int) -> None:
     """Members are added, removed, rebuilt and made async or data at any moment."""
     lives = live(SEEDS, size=size, wishes=4)
@@ -291,6 +293,7 @@ SCRIPTS_OF_TWO = {
     [(3, script) for script in SCRIPTS.values()] + [(2, script) for script in SCRIPTS_OF_TWO.values()],
     ids=[*SCRIPTS, *SCRIPTS_OF_TWO],
 )
+@pytest.mark.search
 def test_no_interleaving_loses_a_write_afterwards(size: int, script: tuple[str, ...]) -> None:
     explored = explore(depth=6, size=size, script=script, **budget(script, writes=3))
     assert explored.violation is None, "\n".join((*explored.trace, str(explored.violation)))
