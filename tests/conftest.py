@@ -51,16 +51,23 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     return report
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_fixture_setup(
-    fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
-) -> Generator[None, object, object]:
-    """Note which fixtures start a cluster."""
-    before = cluster_logs.running_clusters()
-    value = yield
-    if cluster_logs.running_clusters() > before:
-        _cluster_fixtures[fixturedef] = request
-    return value
+class _FixtureWatch:
+    """A plugin, because the hooks of a conftest.py are not called for fixtures of the whole session."""
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_fixture_setup(
+        self, fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
+    ) -> Generator[None, object, object]:
+        """Note which fixtures start a cluster."""
+        before = cluster_logs.running_clusters()
+        value = yield
+        if cluster_logs.running_clusters() > before:
+            _cluster_fixtures[fixturedef] = request
+        return value
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(_FixtureWatch())
 
 
 @pytest.hookimpl(wrapper=True)

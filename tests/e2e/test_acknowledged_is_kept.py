@@ -111,11 +111,12 @@ def test_another_target_is_chosen_when_it_has_applied(stage: Stage) -> None:
             with writes_held(stage, primary):
                 wait_until(lambda: stage.executed(second) == stage.executed(primary), what=f"{second} to have all")
                 stage.sandbox.kill(primary, Target.MYSQLD, restart=False)  # back in time, it could go on
+            stage.wait(lambda s: s.primary == second, f"{second} is chosen")
+            stage.sandbox.start(primary, Target.MYSQLD)  # it must acknowledge, because `first` cannot
             status = stage.wait(lambda s: s.primary == second and s.phase == "steady", f"{second} takes over")
             assert status.primary == second
             opened = [e.member for e in stage.history() if e.kind == "opened" and e.epoch > before.epoch]
             assert first not in opened, "it had not applied all that it received"
-        stage.sandbox.start(primary, Target.MYSQLD)
         assert writer.wait_for(20, 60)
         stage.wait_healthy()
     stage.verify(writer)
