@@ -34,7 +34,7 @@ from raftctl.mysql.client import Endpoint, connect, unverified_tls
 from raftctl.sandbox.application import create_application
 from raftctl.sandbox.cluster import Sandbox, Target
 from raftctl.sandbox.distribution import MySQLDistribution
-from raftctl.sandbox.layout import Shape
+from raftctl.sandbox.layout import CLUSTER, Shape
 from raftctl.secret import Secret
 from tests.support.program import run_program
 from tests.support.sandboxes import CALM_SETTINGS, mysqld_socket, planned_sandbox, query, wait_for_mysqld
@@ -398,7 +398,9 @@ def test_a_deleted_account_is_created_again(running: Sandbox) -> None:
 
 def test_settings_that_only_the_log_can_change_are_pointed_out(running: Sandbox) -> None:
     text = running.inventory.read_text()
-    running.inventory.write_text(text.replace("raftctl: {}", "raftctl: {durability: all}"))
+    changed = yaml.safe_load(text)
+    changed["all"]["children"][CLUSTER]["vars"]["raftctl"]["durability"] = "all"
+    running.inventory.write_text(yaml.safe_dump(changed))
     try:
         (warning,) = [found for found in run(running, dry_run=True).warnings if found.check == "settings"]
     finally:
