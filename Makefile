@@ -46,7 +46,7 @@ demo: $(READY) ## a cluster on this machine that survives its primary
 
 test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, some on real MySQL and real clusters
 
-test-all: test search integration ## `make test`, then the others that this machine can run, except those marked `long`
+test-all: test docs search integration ## `make test`, the documentation, then the others that this machine can run, except those marked `long`
 
 lint: $(READY) ## style and common mistakes
 	$(BIN)/ruff check $(CHECKED)
@@ -71,7 +71,7 @@ ON_CLUSTERS = $(BIN)/pytest $(REAL) -q -n 2 --dist loadgroup --no-loadscope-reor
 quick: $(READY) ## the tests on real MySQL and real clusters that belong to `make test`; no root, no Docker. MYSQL=8.4: on this version
 	$(ON_CLUSTERS) -m quick
 
-core: $(READY) ## failovers of both engines; bootstrap, upgrade and migration on container hosts; needs root and a Docker engine
+core: $(READY) ## failovers of both engines; bootstrap, upgrade and migration; needs root and a Docker engine
 	$(ON_CLUSTERS) -m core
 
 integration: $(READY) ## `make core`, and all other tests on real MySQL, processes and networks; needs root and a Docker engine

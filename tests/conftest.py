@@ -35,7 +35,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark the fast tests. Keep the others of a file on one worker, because they may share a cluster."""
     for item in items:
         directory = item.nodeid.removeprefix("tests/").partition("/")[0]
-        if directory in FAST_DIRECTORIES and not item.get_closest_marker("core"):
+        if directory in FAST_DIRECTORIES and not item.get_closest_marker("mysql"):
             item.add_marker("fast")
         else:
             shares_hosts = "adopted" in getattr(item, "fixturenames", ())

@@ -15,7 +15,6 @@ from tests.support.cluster_logs import watched_sandbox
 from tests.support.program import run_program
 
 
-@pytest.mark.core
 @pytest.mark.mysql
 @pytest.mark.timeout(600)
 def test_a_real_cluster_answers_as_every_release_did(distribution: MySQLDistribution) -> None:

@@ -16,7 +16,7 @@ from tests.support.container_hosts import container_hosts
 from tests.support.releases import Release
 from tests.support.stage import Stage
 
-pytestmark = [pytest.mark.docker, pytest.mark.core, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
 NAMES = ("db1", "db2", "db3")
 FILES = "cd /var/lib/raftctl && ls . /opt/raftctl && cat controller.yaml secrets.json tls/* | sha256sum"

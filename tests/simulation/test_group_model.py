@@ -39,6 +39,7 @@ def test_no_interleaving_loses_a_write(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [2, 3])
+@pytest.mark.search
 def test_every_life_ends_in_an_open_group_without_a_lost_write(size: int) -> None:
     lives = live(SEEDS, size=size)
     assert lives.violation is None, "\n".join((*lives.trace, str(lives.violation)))

@@ -134,6 +134,7 @@ def test_second_migration_changes_nothing(new: Path) -> None:
     assert content(migrate(new)) == before
 
 
+@pytest.mark.search
 def test_interruption_before_any_step_leads_to_the_same_files(original: Path, new: Path, tmp_path: Path) -> None:
     steps_left = 0
 
