@@ -7,7 +7,8 @@ and similar settings.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import enum
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 SEMI_SYNC_TIMEOUT_MS = 4_294_967_295  # the largest that MySQL accepts: 49 days
@@ -18,10 +19,34 @@ PLUGINS = {  # plugin name -> library file
 }
 
 
+class When(enum.StrEnum):
+    """How a running server with another value gets a setting."""
+
+    NEXT_START = "next start"  # it matters only while mysqld starts, or the controller switches it at run time
+    ONLINE = "online"  # SET GLOBAL, in the order of the settings
+    RESTART_LATER = "restart later"  # the cluster works without it, so the restart waits if it would stop writes
+    RESTART_REPLICA = "restart of a replica"  # a primary does not need it
+    RESTART = "restart"  # no member works without it
+
+
 class Setting(NamedTuple):
+    """A line of raftctl's option file. It replaces the DBA's value, with two exceptions.
+
+    `is_default`: raftctl sets it only if the DBA has set nothing. `accepts`: raftctl sets it only if this function
+    refuses the server's value. With both, either is a reason to set it.
+    `outlives`: replication needs it, so it stays when raftctl is uninstalled."""
+
     name: str
     value: str
     why: str = ""
+    when: When = When.NEXT_START
+    is_default: bool = False
+    accepts: Callable[[str], bool] | None = None
+    outlives: bool = False
+
+    @property
+    def variable(self) -> str:
+        return self.name.removeprefix("loose_")
 
 
 def member_settings(
@@ -39,60 +64,95 @@ def member_settings(
     `admin_port` is an extra port on loopback that still accepts connections when `max_connections` is reached.
     `engine_options` come from the engine's profile.
     """
-    settings = [
-        Setting("server_id", str(server_id), "unique in the cluster: a server skips events with its own id"),
-        Setting("report_host", report_host, "SHOW REPLICAS on the source names this member"),
-        Setting("report_port", str(report_port), "and its port"),
-        Setting("admin_address", "127.0.0.1", "the controller can connect when max_connections is reached"),
-        Setting("admin_port", str(admin_port)),
-        Setting("create_admin_listener_thread", "ON", "a login storm on the main port must not delay the controller"),
-        # after a start
-        Setting("super_read_only", "ON", "mysqld starts read-only and waits for its controller (rule R8)"),
-        Setting("read_only", "ON", "super_read_only implies it; set for tools that check only read_only"),
-        Setting("skip_replica_start", "ON", "mysqld replicates only when its controller says so (rule R8)"),
-        # GTIDs and binary log
-        Setting("gtid_mode", "ON", "every transaction has an id and members can be compared exactly"),
-        Setting("enforce_gtid_consistency", "ON", "gtid_mode can be ON"),
-        Setting("log_bin", "binlog", "replicas have a binary log to read, whose name does not depend on the host's"),
-        Setting("log_replica_updates", "ON", "a replica can become the source of the others"),
-        Setting("binlog_format", "ROW", "replicas get exactly the same rows as the primary"),
-        Setting("sync_binlog", "1", "an acknowledged write survives a crash of the machine (rule R2)"),
-        Setting("innodb_flush_log_at_trx_commit", "1", "InnoDB keeps every commit in a crash of the machine (rule R2)"),
-        Setting("binlog_expire_logs_seconds", "604800", "a member that was away for a week still catches up"),
-        # replication
-        Setting("relay_log", "relay-bin", "a fixed name: the default contains the host's name"),
-        Setting("sync_relay_log", "1", "an acknowledged write survives a crash of the replica (rule R2)"),
-        Setting("relay_log_recovery", "OFF", "a restart does not discard received transactions (rule R2)"),
-        Setting("replica_parallel_workers", "16", "4 workers cannot keep up with 10 clients that write"),
-        Setting("replica_preserve_commit_order", "ON", "a replica's executed transactions have no gaps"),
-        Setting("replica_net_timeout", "5", "a replica connects again if its source is silent for 5 seconds"),
-        # semi-sync
+    return [
         Setting(
-            "plugin_load_add", ";".join(PLUGINS.values()), "loaded at every start, before the settings below are read"
+            "server_id",
+            str(server_id),
+            "unique in the cluster: a server skips events with its own id",
+            When.ONLINE,
+            outlives=True,
         ),
-        Setting("rpl_semi_sync_source_enabled", "OFF", "ON only on the primary: on a replica the applier would wait"),
-        Setting("rpl_semi_sync_source_wait_point", "AFTER_SYNC", "nobody reads data that may still be lost (rule R2)"),
+        Setting("report_host", report_host, "SHOW REPLICAS on the source names this member", is_default=True),
+        Setting("report_port", str(report_port), "and its port", is_default=True),
         Setting(
-            "rpl_semi_sync_source_timeout",
-            str(SEMI_SYNC_TIMEOUT_MS),
-            "never fall back to asynchronous replication (rule R2)",
+            "admin_address",
+            "127.0.0.1",
+            "the controller can connect when max_connections is reached",
+            When.RESTART_LATER,
+            is_default=True,
         ),
-        Setting("rpl_semi_sync_source_wait_no_replica", "ON", "wait even if no replica is connected (rule R2)"),
+        Setting("admin_port", str(admin_port), is_default=True),
         Setting(
-            "rpl_semi_sync_replica_enabled",
-            "OFF",
-            "after a start, mysqld acknowledges no writes until its controller allows that (rule R6)",
+            "create_admin_listener_thread",
+            "ON",
+            "a login storm on the main port must not delay the controller",
+            is_default=True,
         ),
+        *_AFTER_A_START,
+        *_BINARY_LOG,
+        *_of_older_versions(version),
+        *_REPLICATION,
+        *_SEMI_SYNC,
         *engine_options,
     ]
-    # The prefix `loose_` lets mysqld start with this file after an upgrade to a version without these settings.
+
+
+_AFTER_A_START = (
+    Setting("super_read_only", "ON", "mysqld starts read-only and waits for its controller (rule R8)"),
+    Setting("read_only", "ON", "super_read_only implies it; set for tools that check only read_only"),
+    Setting("skip_replica_start", "ON", "mysqld replicates only when its controller says so (rule R8)"),
+)
+_BINARY_LOG = (
+    Setting("gtid_mode", "ON", "every transaction has an id and members can be compared", When.RESTART, outlives=True),
+    Setting("enforce_gtid_consistency", "ON", "gtid_mode can be ON", When.RESTART, outlives=True),
+    Setting("log_bin", "binlog", "replicas have a binary log to read, under a fixed name", When.RESTART, outlives=True),
+    Setting("log_replica_updates", "ON", "a replica can become the source", When.RESTART_REPLICA, outlives=True),
+    Setting("binlog_format", "ROW", "replicas get exactly the same rows as the primary", When.ONLINE),
+    Setting("sync_binlog", "1", "an acknowledged write survives a crash of the machine (rule R2)", When.ONLINE),
+    Setting("innodb_flush_log_at_trx_commit", "1", "InnoDB keeps every commit in a crash (rule R2)", When.ONLINE),
+)
+_REPLICATION = (
+    Setting("relay_log", "relay-bin", "a fixed name: the default contains the host's", is_default=True, outlives=True),
+    Setting("sync_relay_log", "1", "an acknowledged write survives a crash of the replica (rule R2)"),
+    Setting("relay_log_recovery", "OFF", "a restart does not discard received transactions (rule R2)"),
+    Setting("replica_parallel_workers", "16", "4 workers cannot keep up with 10 clients", When.ONLINE, is_default=True),
+    Setting("replica_preserve_commit_order", "ON", "a replica's executed transactions have no gaps", When.ONLINE),
+    Setting(
+        "replica_net_timeout",
+        "5",
+        "a replica connects again if its source is silent for 5 seconds",
+        When.ONLINE,
+        is_default=True,
+    ),
+)
+# With `loose_`, mysqld starts even if a plugin does not load. It is read-only then, and can be repaired.
+_SEMI_SYNC = (
+    # One line for each library: MySQL drops the rest of a list at the first plugin that is loaded already.
+    *(Setting("plugin_load_add", library) for library in PLUGINS.values()),
+    Setting("loose_rpl_semi_sync_source_enabled", "OFF", "ON only on the primary: a replica's applier would wait"),
+    Setting("loose_rpl_semi_sync_source_wait_point", "AFTER_SYNC", "nobody reads data that may be lost (rule R2)"),
+    Setting(
+        "loose_rpl_semi_sync_source_timeout",
+        str(SEMI_SYNC_TIMEOUT_MS),
+        "never fall back to asynchronous replication (rule R2)",
+    ),
+    Setting("loose_rpl_semi_sync_source_wait_no_replica", "ON", "wait even if no replica is connected (rule R2)"),
+    Setting(
+        "loose_rpl_semi_sync_replica_enabled",
+        "OFF",
+        "after a start, mysqld acknowledges no writes until its controller allows that (rule R6)",
+    ),
+)
+
+
+def _of_older_versions(version: tuple[int, int, int]) -> Iterable[Setting]:
+    """The prefix `loose_` lets mysqld start with this file after an upgrade to a version without these settings."""
     if version < (8, 4, 0):  # since 8.4, MySQL always uses WRITESET
         why = "replicas apply in parallel"
-        settings.append(Setting("loose_binlog_transaction_dependency_tracking", "WRITESET", why))
+        yield Setting("loose_binlog_transaction_dependency_tracking", "WRITESET", why, When.ONLINE, is_default=True)
     if version < (8, 0, 27):
         why = "replica_preserve_commit_order needs it before 8.0.27"
-        settings.append(Setting("loose_replica_parallel_type", "LOGICAL_CLOCK", why))
-    return settings
+        yield Setting("loose_replica_parallel_type", "LOGICAL_CLOCK", why, When.ONLINE)
 
 
 def render(settings: Iterable[Setting], overrides: Mapping[str, str] | None = None) -> str:
@@ -105,6 +165,7 @@ def render(settings: Iterable[Setting], overrides: Mapping[str, str] | None = No
     for setting in settings:
         if setting.why:
             lines.append(f"# {setting.why}")
-        lines.append(f"{setting.name} = {left.pop(setting.name, setting.value)}")
+        name = setting.name if setting.name in left else setting.variable
+        lines.append(f"{setting.name} = {left.pop(name, setting.value)}")
     lines += [f"{name} = {value}" for name, value in left.items()]
     return "\n".join(lines) + "\n"

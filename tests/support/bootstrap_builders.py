@@ -36,7 +36,7 @@ def configuration(*, node: str = "db1", mysql: bool = True) -> c.ControllerConfi
 def variables(**changes: str) -> dict[str, str]:
     """As a member's mysqld says them, after `member_settings` went into its option file."""
     settings = member_settings(version=(9, 0, 0), server_id=1, report_host="h", report_port=1, admin_port=2)
-    good = {setting.name: setting.value for setting in settings}
+    good = {setting.variable: setting.value for setting in settings}
     good |= {"log_bin": "ON", "port": "3306", "bind_address": "*", "skip_networking": "OFF"}
     return good | changes
 

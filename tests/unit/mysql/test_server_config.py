@@ -32,7 +32,7 @@ def test_every_version_gets_the_settings_that_the_safety_rules_need(version: tup
         "rpl_semi_sync_source_timeout": "4294967295",
         "rpl_semi_sync_source_wait_no_replica": "ON",
     }
-    assert needed.items() <= settings(version).items()
+    assert needed.items() <= {name.removeprefix("loose_"): value for name, value in settings(version).items()}.items()
 
 
 def test_settings_that_a_version_does_not_need_are_left_out() -> None:
