@@ -10,7 +10,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import cast
 
@@ -25,6 +25,7 @@ from raftctl.sandbox.cluster import AnySandbox
 from raftctl.secret import Secret
 from tests.support.cluster_logs import Readers, commands, watched
 from tests.support.container_image import BARE_IMAGE, BASE, CALL_SECONDS, IMAGE, docker, is_there, make_images
+from tests.support.layouts import DEBIAN, ROOT_PASSWORD, Layout, image_of, mysql_8_0
 from tests.support.program import run_program
 from tests.support.sandboxes import CALM_ELECTION_TIMEOUT
 from tests.support.sshd import make_key
@@ -64,9 +65,11 @@ def require_images(*, bare: bool = False) -> None:
 class ContainerHosts:
     """Hosts db1, db2, ... in one network.
 
-    `inventory` has some of them as the cluster orders. A user with sudo reaches them over SSH."""
+    `inventory` has some of them as the cluster orders. A user with sudo reaches them over SSH.
+    `layouts` says how MySQL is installed on a host, if not from Debian's package."""
 
-    def __init__(self, directory: Path, *, subnet: str) -> None:
+    def __init__(self, directory: Path, *, subnet: str, layouts: Mapping[str, Layout] | None = None) -> None:
+        self.layouts = dict(layouts or {})
         self.directory = directory
         self.inventory = directory / "inventory.yaml"
         self._subnet = subnet
@@ -86,6 +89,8 @@ class ContainerHosts:
     def add(self, *names: str, image: str = IMAGE) -> None:
         """Start new hosts. They are not in the inventory yet."""
         for name in names:
+            layout = self.layout(name)
+            own_image = image_of(layout) if layout.install else image
             self._running.append(name)
             docker(
                 *("run", "--detach", "--name", self._container(name), "--hostname", name),
@@ -93,10 +98,10 @@ class ContainerHosts:
                 *("--env", "SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1", "--tmpfs", "/run", "--tmpfs", "/run/lock"),
                 *("--volume", "/sys/fs/cgroup:/sys/fs/cgroup:rw", "--cgroupns", "host"),
                 # CLONE renames directories, which overlayfs refuses for those of the image
-                *("--volume", "/var/lib/mysql", "--cpu-shares", CPU_SHARES),
+                *("--volume", layout.datadir, *layout.mounts, "--cpu-shares", CPU_SHARES),
                 *("--memory", "3g"),  # with its data, which `.ci/run` keeps in memory
                 # as on a host of its own: for the priority of the units, and for memory that is locked
-                *("--cap-add", "SYS_NICE", "--cap-add", "IPC_LOCK", image),
+                *("--cap-add", "SYS_NICE", "--cap-add", "IPC_LOCK", own_image),
             )
         public = (self.directory / "key.pub").read_bytes()
         for name in names:
@@ -125,6 +130,11 @@ class ContainerHosts:
                 "raft": {"election_timeout": CALM_ELECTION_TIMEOUT},
             },
         }
+        if self._has_password:
+            password = self.directory / "root-password"
+            password.touch(0o600)
+            password.write_text(ROOT_PASSWORD)
+            variables["raftctl"]["mysql"] = {"admin_password_file": str(password)}
         hosts = {name: {"ansible_host": self.address(name)} for name in names}
         self.inventory.write_text(yaml.safe_dump({"orders": {"vars": variables, "hosts": hosts}}))
 
@@ -140,12 +150,11 @@ class ContainerHosts:
             "journal": journal,
             "controller.log": f"{journal} --unit raftctl-controller",
             "watchdog.log": f"{journal} --unit raftctl-watchdog",
-            "mysqld.err": "tail -n 5000 /var/log/mysql/error.log",
         }
         readers = {
             f"{name}/{log}": functools.partial(self.sh, name, script, timeout=20.0)
             for name in self._running
-            for log, script in scripts.items()
+            for log, script in {**scripts, "mysqld.err": f"tail -n 5000 {self.layout(name).error_log}"}.items()
         }
         return {**readers, **commands(self.inventory)}
 
@@ -154,12 +163,32 @@ class ContainerHosts:
     def address(self, name: str) -> str:
         return f"{self._subnet}.{10 + int(name.removeprefix('db'))}"
 
+    def layout(self, name: str) -> Layout:
+        return self.layouts.get(name, DEBIAN)
+
+    @property
+    def _has_password(self) -> bool:
+        """Whether root may need its password on any host: a CLONE copies the accounts."""
+        return any(layout.install for layout in self.layouts.values())
+
     def sh(self, name: str, script: str, *, data: bytes = b"", timeout: float = CALL_SECONDS) -> str:
         return docker("exec", "-i", self._container(name), "sh", "-c", script, data=data, timeout=timeout)
 
     def sql(self, name: str, statements: str, *, timeout: float = CALL_SECONDS) -> str:
         """Run a statement as MySQL's root, through the unix socket."""
-        return self.sh(name, "mysql --batch --skip-column-names", data=statements.encode(), timeout=timeout)
+        layout, password = self.layout(name), f"MYSQL_PWD={ROOT_PASSWORD} " if self._has_password else ""
+        client = f"{password}{layout.programs}/mysql --socket={layout.socket} --batch --skip-column-names"
+        return self.sh(name, client, data=statements.encode(), timeout=timeout)
+
+    def add_options(self, name: str, options: str) -> None:
+        """Add lines for [mysqld] to the DBA's option file, and restart mysqld."""
+        layout = self.layout(name)
+        script = f"cat >> {layout.option_file} && systemctl restart {layout.unit}"
+        self.sh(name, script, data=f"\n[mysqld]\n{options}\n".encode())
+
+    def wait_for_mysqld(self, *names: str) -> None:
+        for name in names:
+            self.wait_for_units(name, self.layout(name).unit)
 
     def wait_for_units(self, name: str, *units: str) -> None:
         def ready() -> bool:
@@ -240,11 +269,18 @@ class ContainerHosts:
 
 @contextlib.contextmanager
 def container_hosts(
-    directory: Path, *, subnet: str, names: Sequence[str] = ("db1", "db2", "db3"), image: str = IMAGE
+    directory: Path,
+    *,
+    subnet: str,
+    names: Sequence[str] = ("db1", "db2", "db3"),
+    image: str = IMAGE,
+    layouts: Mapping[str, Layout] | None = None,
 ) -> Iterator[ContainerHosts]:
     require_engine()
     require_images(bare=image == BARE_IMAGE)
-    hosts = ContainerHosts(directory, subnet=subnet)
+    if any(layout.is_8_0 for layout in (layouts or {}).values()) and mysql_8_0() is None:
+        pytest.skip("MySQL 8.0 is not here: run `make server MYSQL=8.0`, or set RAFTCTL_TEST_MYSQL_8_0")
+    hosts = ContainerHosts(directory, subnet=subnet, layouts=layouts)
     try:
         with watched(hosts.logs):
             hosts.up(names, image=image)
