@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ssl
 from os import PathLike
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from raftctl.errors import UsageError
 
@@ -17,6 +17,8 @@ FilePath = str | PathLike[str]
 _ROUNDS_MAX: Final = 10  # for a handshake in memory
 _NOT_YET_VALID: Final = 9  # OpenSSL's X509_V_ERR_* codes; these two can also refer to the CA's certificate
 _HAS_EXPIRED: Final = 10
+_COMMON_NAME_MAX: Final = 64
+_CUT: Final = "..."  # no member's name ends like this
 OPERATOR: Final = "raftctl operator"  # contains a space, so no member can have this name
 
 
@@ -60,6 +62,11 @@ def client_context(ca: FilePath, cert: FilePath | None = None, key: FilePath | N
     return context
 
 
+def common_name(name: str) -> str:
+    """Return the common name for a certificate. If `name` does not fit, it must be the first alternative name."""
+    return name if len(name) <= _COMMON_NAME_MAX else name[: _COMMON_NAME_MAX - len(_CUT)] + _CUT
+
+
 def peer_subject(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> Subject | None:
     """Return the owner of the peer's verified certificate, None if it has none."""
     certificate = ssl_object.getpeercert() if ssl_object is not None else None
@@ -68,7 +75,11 @@ def peer_subject(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> Subject | 
     subject: dict[str, str] = {}
     for relative_name in certificate.get("subject", ()):
         subject.update(relative_name)  # type: ignore[arg-type]
-    return Subject(subject.get("commonName", ""), subject.get("serialNumber", ""))
+    name = subject.get("commonName", "")
+    if name.endswith(_CUT):
+        alternatives: Any = certificate.get("subjectAltName")
+        name = alternatives[0][1] if alternatives else ""
+    return Subject(name, subject.get("serialNumber", ""))
 
 
 def try_out(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> Certificate:

@@ -61,6 +61,7 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
     cluster = open_cluster(options)
     timeout = options.timeout or CHANGE_SECONDS
     before = cluster.require_quorum(options.timeout)
+    to = to and cluster.inventory.full_name(to, (row.name for row in before.members))
     request = SwitchoverRequest if kind == "switchover" else FailoverRequest
     body = request(target=to, by=requester())
     plan = cluster.post(before, f"/v1/{kind}?dry_run=1", body, timeout)

@@ -40,6 +40,7 @@ def explain(options: Options, name: Lost = "") -> None:
 
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)
+    name = cluster.inventory.full_name(name, (row.name for row in now.members))
     if name and name not in {row.name for row in now.members}:
         raise UsageError(f"{name} is not a member of {cluster.name}", hint="see `raftctl status`")
     path = f"/v1/explain?member={name}"

@@ -62,7 +62,8 @@ def force_members(
 
     require_a_name(to)
     cluster = managed_cluster(options)
-    names = tuple(sorted({cluster.host(name).name for name in survivors}))
+    to = to and cluster.full_name(to)
+    names = tuple(sorted({cluster.host(cluster.full_name(name)).name for name in survivors}))
     in_group = cluster.engine is Engine.GROUP
     plan = _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=not dry_run)
     steps = forced.describe(plan, in_group=in_group)

@@ -52,6 +52,7 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
     from raftctl.inventory.model import ConnectionType
 
     cluster = known_cluster(options)
+    names = [cluster.full_name(name) for name in names or ()]
     hosts = [cluster.host(name) for name in dict.fromkeys(names)] if names else list(cluster.hosts)
     if isinstance(cluster, OwnCluster):  # without the inventory, raftctl cannot log in to the other hosts
         hosts = [host for host in hosts if host.connection is ConnectionType.LOCAL] or hosts

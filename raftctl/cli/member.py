@@ -116,7 +116,9 @@ def add(
     from raftctl.client.cluster import open_cluster
     from raftctl.cluster.request_bodies import AddRequest
 
-    host = open_cluster(options).inventory.host(name)
+    inventory = open_cluster(options).inventory
+    host = inventory.host(inventory.full_name(name))
+    name, force_rebuild = host.name, host.name if force_rebuild == name else force_rebuild
     member = msgspec.structs.replace(host.member, uid=secrets.token_hex(4))
     request = _Request(options, "add", AddRequest(member=member))
     with settled(request.cluster.inventory.credentials):
@@ -180,6 +182,7 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     from raftctl.cluster.request_bodies import RemoveRequest
 
     request = _Request(options, "remove", RemoveRequest(name=name))
+    name = request.name
     is_out = name not in request.state().members and name in request.cluster.inventory.members()
     plan = [f"{name} is already removed: stop its controller and watchdog"] if is_out else request.plan()
     if not request.approved(f"Remove {name} from", plan, dry_run=dry_run, yes=yes):
@@ -202,6 +205,7 @@ def rejoin(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     from raftctl.cluster.request_bodies import RejoinRequest
 
     request = _Request(options, "rejoin", RejoinRequest(name=name))
+    name = request.name
     if not request.approved(f"Rejoin {name} to", request.plan(), dry_run=dry_run, yes=yes):
         return
     request.carry_out(lambda s: name not in s.locked, lambda _: True, REMOVAL_SECONDS)
@@ -221,6 +225,7 @@ def rebuild(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fa
     from raftctl.cluster.request_bodies import RebuildRequest
 
     request = _Request(options, "rebuild", RebuildRequest(name=name))
+    name = request.name
     request.show_copy_warnings()
     if not request.approved(f"Replace all data of {name} in", request.plan(), dry_run=dry_run, yes=yes):
         return
@@ -256,6 +261,7 @@ def set_(
 
     wanted = _parse_changes(changes)
     request = _Request(options, "set", msgspec.convert({"name": name, **wanted}, SetRequest))
+    name = request.name
     if not request.approved(f"Set {', '.join(changes)} for {name} in", request.plan(), dry_run=dry_run, yes=yes):
         return
     role = wanted.get("role")
@@ -310,6 +316,9 @@ class _Request:
         self.cluster: Cluster = open_cluster(options)
         self.now: ClusterStatus = self.cluster.require_quorum(options.timeout)
         self._change = change
+        if not isinstance(body, AddRequest):
+            name = self.cluster.inventory.full_name(body.name, (row.name for row in self.now.members))
+            body = msgspec.structs.replace(body, name=name)
         self.name = body.member.name if isinstance(body, AddRequest) else body.name
         self._body = msgspec.structs.replace(body, by=requester())
         self._index = 0

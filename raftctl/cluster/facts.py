@@ -107,6 +107,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     mysql: MySQLFacts | None = None  # None on a witness
     note: str = ""  # one line for the operator: what the controller does now, or what blocks it
     knows_version: int = FIRST_CLUSTER_VERSION  # the highest cluster version that its program knows
+    long_names: bool = False  # its program can work with the names of `raftctl.cluster.names.is_long`
 
     @property
     def observation(self) -> MySQLObservation | None:

@@ -20,16 +20,14 @@ from typing import Any
 import msgspec
 
 from raftctl.cluster import commands as c
+from raftctl.cluster import names
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 
 replace = msgspec.structs.replace
 
-NAME_LENGTH_MAX = 19  # for members with MySQL: raftctl.mysql.accounts adds a prefix, and MySQL allows 32 characters
 ZONE_LENGTH_MAX = 255
 PRIORITY_MAX = 1_000_000
-_LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,62})"
-_NAME = re.compile(rf"(?=.{{1,64}}$){_LABEL}(?:\.{_LABEL})*")
 _ADDRESS = re.compile(r"(?:\[[0-9A-Za-z:.%_-]{2,64}\]|[A-Za-z0-9_.-]{1,253}):[0-9]{1,5}")
 _UID = re.compile(r"[A-Za-z0-9]{1,64}")
 _ZONE = re.compile(rf"[^\x00-\x1f\x7f]{{0,{ZONE_LENGTH_MAX}}}")
@@ -67,7 +65,7 @@ def addresses(member: Member) -> set[str]:
 
 def share_a_name_or_address(members: Collection[Member]) -> bool:
     places = [place for member in members for place in addresses(member)]
-    return len({member.name for member in members}) < len(members) or len(set(places)) < len(places)
+    return len({names.in_account(member.name) for member in members}) < len(members) or len(set(places)) < len(places)
 
 
 def what_is_wrong(member: Member) -> str:
@@ -75,9 +73,8 @@ def what_is_wrong(member: Member) -> str:
 
     Never add an invalid member to the cluster state. A bad address or name would stop all controllers permanently."""
     runs_mysql = member.role is not MemberRole.WITNESS
-    if _NAME.fullmatch(member.name) is None or (runs_mysql and len(member.name) > NAME_LENGTH_MAX):
-        most = f"{NAME_LENGTH_MAX} (it is part of a MySQL user name)" if runs_mysql else "64"
-        return f"the name {member.name!r} may only contain letters, digits, '-', '_' and '.'. Maximum length: {most}"
+    if not names.is_valid(member.name):
+        return f"the name {member.name!r} must be {names.NAME_RULE}"
     if runs_mysql != (member.mysql is not None):
         return f"a member with the role {member.role} must have {'an' if runs_mysql else 'no'} address of mysqld"
     for address in sorted(addresses(member)):

@@ -15,6 +15,7 @@ import msgspec
 
 from raftctl.cluster.durability import default_policy
 from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
+from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
 from raftctl.cluster.state import Engine, MemberRole, Settings
 from raftctl.errors import UsageError
 from raftctl.inventory import model, relations
@@ -45,8 +46,7 @@ SETTINGS = {
 }
 GROUP_SETTINGS = {f"group.{name}": f"group_{name}" for name in CHANGEABLE}  # only with the engine `group`
 
-_LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,62})"
-_NAME = re.compile(rf"(?=.{{1,64}}$){_LABEL}(?:\.{_LABEL})*")  # 64: the limit of a certificate's common name
+_CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
 _HOOKS = ("after_promote", "fence")
 
@@ -178,7 +178,7 @@ def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[st
 
 
 def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
-    if _NAME.fullmatch(name) is None:
+    if _CLUSTER_NAME.fullmatch(name) is None:
         fault((name,), "a cluster name must have 1 to 64 characters: letters, digits, '-', '_' or '.'")
     where = (name, "raftctl")
     top = Fields(mapping(tree.groups[name].variables["raftctl"], where), where)
@@ -240,8 +240,8 @@ def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
 def _host(
     name: str, cluster: str, tree: GroupTree, *, mysql_port: int, mysql_socket: str, mysql_service: str
 ) -> InventoryHost:
-    if _NAME.fullmatch(name) is None:
-        fault((cluster, name), "a host name must have 1 to 64 characters: letters, digits, '-', '_' or '.'")
+    if not is_valid(name):
+        fault((cluster, name), f"a host name must be {NAME_RULE}")
     variables = tree.variables_of(name)
     for variable, origin in variables.items():
         if variable == "raftctl" and origin.path[-1] == name:
@@ -294,6 +294,6 @@ def _address(fields: Fields, key: str, default: str) -> str:
     try:
         return str(ipaddress.ip_address(text))
     except ValueError:
-        if len(text) > 253 or re.fullmatch(rf"{_LABEL}(?:\.{_LABEL})*\.?", text) is None:
+        if len(text) > 253 or re.fullmatch(rf"{LABEL}(?:\.{LABEL})*\.?", text) is None:
             fields.fault(key, f"must be an IP address or a host name, not {text!r}")
         return text

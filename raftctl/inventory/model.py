@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from raftctl.cluster.names import full_name
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
 
@@ -128,6 +129,10 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
             f"the inventory has no host {name} in cluster {self.name}",
             hint=f"{self.path} lists {', '.join(host.name for host in self.hosts)}",
         )
+
+    def full_name(self, typed: str, others: Iterable[str] = ()) -> str:
+        """Return the name that a person means, among the hosts and `others`. Raises UsageError if several fit."""
+        return full_name(typed, {*self.members(), *others})
 
     def members(self) -> dict[str, Member]:
         return {host.name: host.member for host in self.hosts}

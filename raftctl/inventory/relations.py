@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Iterator, Mapping
 
 from raftctl.cluster.durability import required_acks
-from raftctl.cluster.membership import NAME_LENGTH_MAX
+from raftctl.cluster.names import in_account
 from raftctl.cluster.state import Engine
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import fault, format_duration
@@ -39,13 +39,10 @@ def _check_members(cluster: ClusterInventory) -> None:
         fault((cluster.name,), "has no hosts")
     if not data_names(cluster.hosts):
         fault((cluster.name,), "has no host with raftctl_role data, so no host can be the primary")
+    accounts: dict[str, str] = {}
     for host in cluster.hosts:
-        if host.has_mysql and len(host.name) > NAME_LENGTH_MAX:
-            fault(
-                (cluster.name, host.name),
-                f"the name is longer than {NAME_LENGTH_MAX} characters, which is too long for a MySQL account name",
-                hint="use a short name here and put the long one into ansible_host",
-            )
+        if (other := accounts.setdefault(in_account(host.name), host.name)) != host.name:
+            fault((cluster.name, host.name), f"would have the same MySQL account as {other}", hint="rename one of them")
 
 
 def require_odd_number(cluster: ClusterInventory) -> None:

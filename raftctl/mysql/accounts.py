@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterator, Mapping
 
-from raftctl.errors import UsageError
+from raftctl.cluster.names import in_account
 from raftctl.mysql.client import Connection
 from raftctl.mysql.sessions import end_sessions_of
 from raftctl.secret import Secret
@@ -71,12 +71,8 @@ READER_TABLES = (  # in performance_schema; `observe` reads them
 
 
 def replication_user(member: str) -> str:
-    """Return the account with which `member` replicates. Raises UsageError."""
-    user = REPLICATION_USER_PREFIX + member
-    if len(user) > USER_NAME_LENGTH_MAX:
-        longest = USER_NAME_LENGTH_MAX - len(REPLICATION_USER_PREFIX)
-        raise UsageError(f"member name {member!r} is too long for a MySQL account: use at most {longest} characters")
-    return user
+    """Return the account with which `member` replicates."""
+    return REPLICATION_USER_PREFIX + in_account(member)
 
 
 def remote_users(members: Mapping[str, str]) -> dict[str, str]:
@@ -168,11 +164,11 @@ def lock_exactly(conn: Connection, members: Collection[str], *, known: Collectio
     rows = conn.query(
         "SELECT user AS user FROM mysql.user WHERE account_locked = 'Y' AND user LIKE %s", (REPLICATION_USERS_LIKE,)
     )
-    locked = {row["user"].removeprefix(REPLICATION_USER_PREFIX) for row in rows}
+    locked = {row["user"] for row in rows}
     if not locked and not members:
         return
     with unlogged_and_writable(conn):
-        if admitted := sorted((locked & set(known)) - set(members)):
+        if admitted := sorted({name for name in known if replication_user(name) in locked} - set(members)):
             admit(conn, *admitted)
         if members:
             lock_out(conn, *sorted(members), timeout=timeout)

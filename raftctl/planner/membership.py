@@ -29,6 +29,7 @@ from raftctl.cluster.commands import (
 )
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.membership import addresses, what_is_wrong, what_is_wrong_about_its_place
+from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal, not_now
@@ -114,6 +115,9 @@ class Membership:
             if shared := addresses(member) & addresses(other):
                 text = f"{', '.join(sorted(shared))} is the address of {other.name}"
                 return [Refusal(Reason.ADDRESS_IN_USE, text, other.name, "give the new member its own addresses")]
+            if in_account(member.name) == in_account(other.name):
+                text = f"{member.name} would have the same MySQL account as {other.name}"
+                return [Refusal(Reason.INVALID_MEMBER, text, other.name, "give the new member another name")]
         if wrong := what_is_wrong(member) or ("" if member.uid else "a new member needs its own uid"):
             return [Refusal(Reason.INVALID_MEMBER, wrong, member.name)]
         return AddMember(based_on=state.version, member=member, why=f"requested by {by}", by=by)

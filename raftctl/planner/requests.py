@@ -20,6 +20,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.engines import rules_for
 from raftctl.planner.membership import Membership, Requested
 from raftctl.planner.refusal import Refusal
+from raftctl.planner.versions import too_old_for
 from raftctl.planner.view import ClusterView
 
 NOTHING_TO_DO = "nothing to do: the member is healthy"
@@ -57,7 +58,7 @@ def _member_command(
 ) -> Requested | list[Refusal]:
     match request:
         case AddRequest(by=by, member=member):
-            return membership.request_add(state, member, by=by)
+            return too_old_for(state, view, member) or membership.request_add(state, member, by=by)
         case RemoveRequest(by=by, name=name):
             return membership.request_removal(state, view, name, by=by)
         case RebuildRequest(by=by, name=name):

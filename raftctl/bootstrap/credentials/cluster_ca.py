@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from raftctl.errors import UsageError
-from raftctl.tls import OPERATOR, Subject
+from raftctl.tls import OPERATOR, Subject, common_name
 
 _AUTHORITY_LIFE = dt.timedelta(days=20 * 365)
 _LIFE = dt.timedelta(days=10 * 365)
@@ -177,7 +177,7 @@ def without_chain(certificate: bytes) -> bytes:
 def _issue(authority: KeyPair, who: Subject, *extensions: x509.ExtensionType, now: dt.datetime) -> KeyPair:
     issuer, issuer_key = _load_authority(authority)
     key = ec.generate_private_key(ec.SECP256R1())
-    attributes = [x509.NameAttribute(NameOID.COMMON_NAME, who.name)]
+    attributes = [x509.NameAttribute(NameOID.COMMON_NAME, common_name(who.name))]
     if who.uid:
         attributes.append(x509.NameAttribute(NameOID.SERIAL_NUMBER, who.uid))
     certificate = _certify(x509.Name(attributes), key, issuer.subject, issuer_key, *extensions, is_ca=False, now=now)

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl import untrusted_files
+from raftctl.cluster.names import shortened
 from raftctl.cluster.state import ClusterState, ServerCertificate
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import wait_for
@@ -168,7 +169,7 @@ class CertificateWatch:
 
 
 def _name(member: str) -> str:
-    return f"raftctl-{member}.pem"
+    return f"raftctl-{shortened(member, 64)}.pem"
 
 
 def _identity(path: Path) -> tuple[int, int]:

@@ -170,10 +170,10 @@ def test_an_error_names_the_group_that_defines_the_value() -> None:
         ("o: {hosts: [db1, db2]}", "o -> hosts: must be a mapping"),
         ("o: {hosts: {db1: }}", "contains no cluster: no group has `raftctl:` in its vars"),
         ("o: {vars: {raftctl: }}", "o: has no hosts"),
-        ("o: {vars: {raftctl: }, hosts: {'db 1': }}", "o -> db 1: a host name must have 1 to 64 characters: letters"),
+        ("o: {vars: {raftctl: }, hosts: {'db 1': }}", "o -> db 1: a host name must be an IP address, or up to 253"),
         ("'a/b': {vars: {raftctl: }, hosts: {db1: }}", "a/b: a cluster name must have 1 to 64 characters: letters"),
         ("o: {vars: {raftctl: }, hosts: {w1: {raftctl_role: witness}}}", "o: has no host with raftctl_role data"),
-        ("o: {vars: {raftctl: }, hosts: db1.prod.example.com}", "the name is longer than 19 characters"),
+        ("o: {vars: {raftctl: }, hosts: db1..example.com}", "a host name must be"),
         ("{a: {vars: {raftctl: }, hosts: d}, b: {vars: {raftctl: }, hosts: d}}", "b -> d: is also a member of a"),
         (
             "all: {vars: {ansible_host: h}}\na: {vars: {raftctl: }, hosts: x}\nb: {vars: {raftctl: }, hosts: y}",

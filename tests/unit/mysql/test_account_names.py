@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
-from raftctl.errors import UsageError
 from raftctl.mysql.accounts import USER_NAME_LENGTH_MAX, replication_user
 
 
@@ -13,6 +10,11 @@ def test_each_member_has_an_account_of_its_own() -> None:
     assert len(replication_user("x" * 19)) == USER_NAME_LENGTH_MAX
 
 
-def test_a_name_that_mysql_would_refuse_is_refused_here() -> None:
-    with pytest.raises(UsageError, match="19 characters"):
-        replication_user("x" * 20)
+def test_a_long_name_is_shortened_in_the_same_way_by_every_release() -> None:
+    assert replication_user("mysql01.prod.example.com") == "raftctl_repl_mysql01~xayjzh4mmx"
+
+
+def test_long_names_that_start_alike_have_different_accounts() -> None:
+    users = {replication_user(f"{'x' * length}.example.com.{n}") for length in (6, 60) for n in range(500)}
+    assert len(users) == 1000
+    assert max(map(len, users)) == USER_NAME_LENGTH_MAX

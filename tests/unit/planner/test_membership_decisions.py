@@ -18,6 +18,7 @@ from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.membership import membership_rules as rules
 from raftctl.planner.semi_sync.switchover import request_switchover
+from raftctl.planner.versions import too_old_for
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import (
     UUIDS,
@@ -87,7 +88,7 @@ ALONE = a_state(data=1)
 
 # Once in the log, these would stop controllers from connecting, from creating an account, or from starting again.
 INVALID: list[tuple[str, Any]] = [
-    *(("name", name) for name in ("", "x" * 20, "db'4", "db 4", "-db4", "db4\n")),
+    *(("name", name) for name in ("", "x" * 64, "db'4", "db 4", "-db4", "db4\n")),
     *(
         ("raft", address)
         for address in ("", "db4", "db4:", "db4:port", "db4:0", "db4:65536", ":8007", "a/b:1", "db4:1\n")
@@ -102,6 +103,10 @@ INVALID: list[tuple[str, Any]] = [
 ]
 
 REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
+    "add a long name among earlier releases": (
+        Reason.NEEDS_UPGRADE,
+        lambda: too_old_for(STEADY, seen(STEADY), msgspec.structs.replace(NEW, name="db4.prod.example.com")),
+    ),
     "add before bootstrap": (Reason.NOT_INITIALIZED, lambda: rules.request_add(ClusterState(), NEW, by="dba")),
     "add during a failover": (
         Reason.CHANGE_UNDER_WAY,

@@ -1,0 +1,64 @@
+"""Names of members: any host name or IP address, and what stands for it where there is less room."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import ipaddress
+import re
+from collections.abc import Collection
+from typing import Final
+
+from raftctl.errors import UsageError
+
+NAME_RULE: Final = "an IP address, or up to 253 letters, digits, '-', '_' and '.', with 1 to 63 in each dotted part"
+LABEL: Final = r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}"
+_HOST_NAME: Final = re.compile(rf"(?=.{{1,253}}$){LABEL}(?:\.{LABEL})*")
+_ACCOUNT_ROOM: Final = 19  # MySQL allows 32 characters, and `raftctl.mysql.accounts` adds a prefix
+_WITNESS_ROOM: Final = 64  # in 1.0.0
+_DIGEST_LENGTH: Final = 10
+
+
+def is_valid(name: str) -> bool:
+    return _HOST_NAME.fullmatch(name) is not None or ("%" not in name and _is_address(name))
+
+
+def shortened(name: str, room: int) -> str:
+    """Return `name` if it has at most `room` characters, else its start, `~` and a digest.
+
+    No valid name contains `~`, so the result is never another member's name. Stored names depend on this function."""
+    if len(name) <= room:
+        return name
+    digest = base64.b32encode(hashlib.sha256(name.encode()).digest()).decode().lower()
+    return f"{name[: room - _DIGEST_LENGTH - 1].rstrip('.')}~{digest[:_DIGEST_LENGTH]}"
+
+
+def in_account(name: str) -> str:
+    """Return what stands for the member in the name of its replication account."""
+    return shortened(name, _ACCOUNT_ROOM)
+
+
+def is_long(name: str, *, runs_mysql: bool) -> bool:
+    """Whether only controllers that report `long_names` can work with a member of this name."""
+    return ":" in name or len(name) > (_ACCOUNT_ROOM if runs_mysql else _WITNESS_ROOM)
+
+
+def full_name(typed: str, names: Collection[str]) -> str:
+    """Return the one of `names` that a person means: `db1` stands for `DB1.example.com`.
+
+    Returns `typed` if it matches none. Raises UsageError if it matches several."""
+    if typed in names:
+        return typed
+    start = f"{typed.lower()}."
+    found = sorted({name for name in names if f"{name.lower()}.".startswith(start) and not _is_address(name)})
+    if len(found) > 1:
+        raise UsageError(f"{typed} can mean {' or '.join(found)}", hint="give the full name")
+    return found[0] if found else typed
+
+
+def _is_address(name: str) -> bool:
+    try:
+        ipaddress.ip_address(name)
+    except ValueError:
+        return False
+    return True
