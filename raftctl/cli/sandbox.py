@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import enum
+import shlex
+import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -88,6 +90,18 @@ def up(
             "--set", metavar="KEY=VALUE", help="Cluster setting, for example failover.cooldown=5s. Can be repeated."
         ),
     ] = None,
+    mysql_options: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="[NAME:]FILE",
+            help="Your own my.cnf, for all members or for one. The sandbox uses a copy, with its own paths, addresses "
+            "and ports. Can be repeated.",
+        ),
+    ] = None,
+    no_bootstrap: Annotated[
+        bool,
+        typer.Option("--no-bootstrap", help="Start only the MySQL servers, to rehearse `doctor` and `bootstrap`."),
+    ] = False,
     base_image: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Start a test cluster in DIR and wait until it is healthy.
@@ -96,6 +110,7 @@ def up(
 
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
+    from raftctl.sandbox.dba_files import read_argument
     from raftctl.sandbox.layout import BASE_IMAGE, Shape
     from raftctl.sandbox.up import bring_up
 
@@ -111,16 +126,41 @@ def up(
         namespaces=network is Network.NETNS,
         settings=parse_settings(settings or ()) | ({} if engine is None else {"engine": engine.value}),
         image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
+        mysql_options=tuple(read_argument(argument, _warn) for argument in mysql_options or ()),
+        bootstrap=not no_bootstrap,
     )
     given = None if nodes is None and shape == Shape() else shape
     with shown() as progress:
         sandbox = bring_up(directory, given, timeout=options.timeout, progress=progress)
     text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {sandbox.inventory} status"
-    _report(sandbox, text, options)
+    lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)
+    if sandbox.layout.mysql_options:
+        lines.insert(0, f"your options, with the sandbox's changes marked: {sandbox.directory}/NAME/dba-*.cnf")
+    _report(sandbox, lines, options)
 
 
-def _report(sandbox: AnySandbox, text: str, options: Options) -> None:
-    result([text], {"members": sandbox.layout.names, "inventory": str(sandbox.inventory)}, options.output)
+def _warn(text: str) -> None:
+    typer.echo(f"warning: {text}", err=True)
+
+
+def _before_bootstrap(sandbox: AnySandbox) -> list[str]:
+    from raftctl.sandbox.distribution import find_or_fetch
+
+    layout, inventory = sandbox.layout, shlex.quote(str(sandbox.inventory))
+    servers = [member for member in layout.members if not member.witness]
+    client = ["mysql"] if shutil.which("mysql") else find_or_fetch().client_argv
+    # --no-defaults: this machine's option files may hold the address and password of a real server
+    login = [*client, "--no-defaults", "-u", "root", "-S", str(layout.place(sandbox.directory, servers[0]).socket)]
+    return [
+        f"the servers run, without raftctl: {', '.join(f'{m.name} ({m.address}:{m.mysql_port})' for m in servers)}",
+        f"log in as root, without a password: {shlex.join(login)}",
+        f"check them: raftctl -i {inventory} doctor",
+        f"set the cluster up: raftctl -i {inventory} bootstrap",
+    ]
+
+
+def _report(sandbox: AnySandbox, lines: list[str], options: Options) -> None:
+    result(lines, {"members": sandbox.layout.names, "inventory": str(sandbox.inventory)}, options.output)
 
 
 @app.command("add")
@@ -142,7 +182,7 @@ def add(
     with exclusive(sandbox.directory), shown() as progress:
         name = sandbox.add(witness=witness, progress=progress)
     text = f"{name} is up; `raftctl -i {sandbox.inventory} member add {name}` adds it to the cluster"
-    _report(sandbox, text, options)
+    _report(sandbox, [text] if sandbox.has_cluster() else [f"{name} is up", *_before_bootstrap(sandbox)], options)
 
 
 @app.command("down")

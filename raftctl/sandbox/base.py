@@ -106,6 +106,10 @@ class AnySandbox(abc.ABC):
     def _require_network(self) -> MemberNetwork:
         """Return the network. Raises UsageError if all members share one address."""
 
+    def has_cluster(self) -> bool:
+        """False after `--no-bootstrap`, until somebody runs `bootstrap`."""
+        return self.layout.bootstrap
+
     def write_inventory(self) -> None:
         """Write DIR/inventory.yaml."""
         self.inventory.write_text(layouts.inventory(self.directory, self.layout))

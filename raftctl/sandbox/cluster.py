@@ -14,6 +14,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from raftctl.bootstrap.install.units import NICE
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
@@ -24,7 +26,7 @@ from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_S, AnySandbox, MemberHost, Target
-from raftctl.sandbox.distribution import find_or_fetch
+from raftctl.sandbox.distribution import MySQLDistribution, complaints, find_or_fetch
 from raftctl.sandbox.host import SandboxHost
 from raftctl.sandbox.layout import Layout, SandboxMember, Shape
 from raftctl.sandbox.mysqld import greets, prepare
@@ -36,6 +38,7 @@ _POWER_S = 30.0
 _PORTS_S = 1.0
 _MYSQLD_START_S = 120.0
 _POLL_S = 0.02
+_STARTS_OF_A_MEMBER = 4  # a controller may restart its mysqld, for example after CLONE
 
 
 class Sandbox(AnySandbox):
@@ -54,27 +57,41 @@ class Sandbox(AnySandbox):
 
     def start_all(self, progress: Progress = ignore_progress) -> None:
         distribution = find_or_fetch(progress)
-        options = profile_for(self.layout.engine).options
         if self._network:
             self._network.ensure()
 
         def start(member: SandboxMember) -> None:
             host = self.host(member.name)
+            logs = (host.log_of(Unit.MYSQLD), self.layout.place(self.directory, member).error_log)
+            log_sizes = {log: log.stat().st_size if log.exists() else 0 for log in logs}
             if not host.is_on():
                 self._clear_the_way(host)
-                place = self.layout.place(self.directory, member)
-                command = () if member.witness else prepare(place, distribution, engine_options=options)
-                host.configure(self._units(member, command))
+                host.configure(self._units(member, () if member.witness else self._prepare(member, distribution)))
                 host.power_on(timeout=_POWER_S)
-            if not member.witness:
-                self._wait_for_mysqld(member)
+            elif not member.witness:
+                self.start(member.name, Target.MYSQLD)
+            if not member.witness and not self._wait_for_mysqld(member):
+                text = "".join(_read_from(log, size) for log, size in log_sizes.items())
+                hint = distribution.advice if self.layout.mysql_options else f"see {logs[1]}"
+                raise HostError(f"mysqld of {member.name} does not start:{complaints(text)}", hint=hint)
 
         progress(f"starting {len(self.layout.members)} hosts", None)
         on_all(start, self.layout.members)
 
+    def has_cluster(self) -> bool:
+        return self.layout.bootstrap or any(self._config(name).exists() for name in self.layout.names)
+
+    def _config(self, name: str) -> Path:
+        return self.directory / name / "controller.yaml"
+
+    def _prepare(self, member: SandboxMember, distribution: MySQLDistribution) -> tuple[str, ...]:
+        server_id = self.layout.server_id(member.name, distribution.version)
+        place = msgspec.structs.replace(self.layout.place(self.directory, member), server_id=server_id)
+        options = profile_for(self.layout.engine).options
+        return prepare(place, distribution, engine_options=options, dba_files=self.layout.dba_files(member.name))
+
     def _units(self, member: SandboxMember, mysqld: Sequence[str]) -> dict[str, dict[str, Any]]:
-        home = self.directory / member.name
-        config = str(home / "controller.yaml")
+        config = str(self._config(member.name))
 
         def program(command: str, *flags: str) -> list[str]:
             return [sys.executable, "-m", "raftctl", "controller", command, "--config", config, *flags]
@@ -94,14 +111,23 @@ class Sandbox(AnySandbox):
                 "pre_start": program("pre-start"),
                 "pre_start_condition": config,
                 "stop": program("pre-stop", "--stop"),
+                "stop_condition": config,
             }
         return units
 
-    def _wait_for_mysqld(self, member: SandboxMember) -> None:
-        place = self.layout.place(self.directory, member)
+    def _wait_for_mysqld(self, member: SandboxMember) -> bool:
+        """Return True once mysqld accepts connections, False if it ends instead. Raises HostError at the deadline."""
+        place, services = self.layout.place(self.directory, member), self.host(member.name).services
+        starts_max = _STARTS_OF_A_MEMBER if self._config(member.name).exists() else 1
         deadline = time.monotonic() + _MYSQLD_START_S
+        seen: set[int | None] = set()
         while not greets(place.socket):
+            pid = services.main_pid(Unit.MYSQLD, timeout=_POWER_S)
+            seen.add(pid)
+            if len(seen - {None, pid}) >= starts_max:
+                return False
             pause(deadline, f"mysqld of {member.name} does not start", hint=f"see {place.error_log}", seconds=_POLL_S)
+        return True
 
     def down(self, *, purge: bool) -> None:
         on_all(lambda name: self.host(name).power_off(timeout=KILL_S), self.layout.names)
@@ -135,6 +161,15 @@ class Sandbox(AnySandbox):
         if self._network is None:
             raise UsageError("partitions need network namespaces", hint="create a new sandbox with --network netns")
         return self._network
+
+
+def _read_from(log: Path, offset: int) -> str:
+    try:
+        with log.open("rb") as file:
+            file.seek(offset)
+            return file.read().decode(errors="replace")
+    except FileNotFoundError:
+        return ""
 
 
 def open_sandbox(directory: Path) -> AnySandbox:
@@ -171,7 +206,7 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
         existing = layouts.load(directory)
         if existing.shape.with_engine() != shape.with_engine():
             raise UsageError(
-                f"{directory} already contains a sandbox with other hosts or settings",
+                f"{directory} already contains a sandbox with other hosts, settings or option files",
                 hint=f"use --nodes {existing.shape.nodes} --witnesses {existing.shape.witnesses} and the other flags "
                 f"as before, or remove the sandbox first: `raftctl sandbox down {directory} --purge`",
             )

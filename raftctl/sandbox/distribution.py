@@ -34,6 +34,7 @@ _UNWANTED = re.compile(r"perl|libperl|gcc-|openssl-provider")  # for scripts and
 _BY_HAND = "install MySQL 8.0.26 or later by hand, and run this again"
 _INITIALIZE_TIMEOUT_S = 180.0
 _PROBE_TIMEOUT_S = 30.0
+_LOG_LINES_MAX = 8
 
 
 class MySQLDistribution(msgspec.Struct, frozen=True):
@@ -45,6 +46,12 @@ class MySQLDistribution(msgspec.Struct, frozen=True):
     options: tuple[str, ...]  # options that tell mysqld where its own files are
     client_argv: tuple[str, ...]  # the `mysql` program; append options
     template: str = ""  # an initialised data directory, "" if there is none yet
+
+    @property
+    def advice(self) -> str:
+        """What to do if this server refuses an option file."""
+        version = ".".join(map(str, self.version))
+        return f"correct the options for MySQL {version}, or put the mysqld and mysql of your version first on PATH"
 
     def mysqld_argv(self, *, defaults_file: Path | None = None) -> tuple[str, ...]:
         """Return the command that runs the server in the foreground.
@@ -112,7 +119,7 @@ def _installed(cache: Path, progress: Progress) -> MySQLDistribution | None:
     progress(f"preparing a data directory for {mysqld}", None)
     try:
         with _new_entry(entry) as building:
-            _initialize_with_mysqld(found, building / "template")
+            initialize_with_mysqld(found, building / "template")
     except HostError:
         # AppArmor may restrict an installed mysqld to /var/lib/mysql. The caller then downloads another mysqld.
         return None
@@ -194,7 +201,7 @@ def _install(
         apt.unpack(building / "root", lambda done: progress("unpacking MySQL", done))
         progress("preparing a data directory", None)
         draft = _describe(building / "root", origin=f"{server.file} from {source.name}")
-        _initialize_with_mysqld(draft, building / "template")
+        initialize_with_mysqld(draft, building / "template")
         final = msgspec.structs.replace(
             _describe(building / "root", origin=draft.origin, installed_at=entry / "root"),
             template=str(entry / "template"),
@@ -236,26 +243,36 @@ def _describe(root: Path, *, origin: str, installed_at: Path | None = None) -> M
     )
 
 
-def _initialize_with_mysqld(distribution: MySQLDistribution, datadir: Path) -> None:
+def initialize_with_mysqld(
+    distribution: MySQLDistribution, datadir: Path, *, defaults_file: Path | None = None
+) -> None:
+    """Run `mysqld --initialize-insecure`. Raises HostError."""
     datadir.mkdir(mode=0o700, parents=True, exist_ok=True)
     command = [
-        *distribution.mysqld_argv(),
+        *distribution.mysqld_argv(defaults_file=defaults_file),
         "--initialize-insecure",
         f"--datadir={datadir}",
         "--innodb-redo-log-capacity=8M" if distribution.version >= (8, 0, 30) else "--innodb-log-file-size=4M",
     ]
     try:
         result = subprocess.run(
-            command, capture_output=True, text=True, timeout=_INITIALIZE_TIMEOUT_S, check=False, cwd="/"
+            command, capture_output=True, errors="replace", timeout=_INITIALIZE_TIMEOUT_S, check=False, cwd="/"
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         why = error.strerror if isinstance(error, OSError) else f"it did not finish within {error.timeout:.0f} s"
         raise HostError(f"mysqld cannot initialise {datadir}: {why}") from error
     if result.returncode != 0:
-        lines = [line for line in result.stderr.splitlines() if "[ERROR]" in line] or result.stderr.splitlines()
-        raise HostError(f"mysqld cannot initialise {datadir}: {lines[0] if lines else 'no output'}")
+        raise HostError(f"mysqld cannot initialise {datadir}:{complaints(result.stderr)}", hint=distribution.advice)
     # Remove auto.cnf: otherwise all copies of this directory would have the same server_uuid.
     (datadir / "auto.cnf").unlink(missing_ok=True)
+
+
+def complaints(log: str) -> str:
+    """Return the errors in mysqld's log, or else its end: indented lines, each after a line break."""
+    lines = [re.sub(r"^\S+ \d+ (?=\[)", "", line) for line in log.splitlines() if line.strip()]  # no time and thread
+    errors = list(dict.fromkeys(line for line in lines if "[error]" in line.lower()))
+    text = "".join(f"\n  {line}" for line in errors[:_LOG_LINES_MAX] or lines[-_LOG_LINES_MAX:] or ["no output"])
+    return re.sub(r"(?i)((?:password|pwd|secret|token)(?:.id)?=).*", r"\1...", text)  # it quotes unknown options
 
 
 # --- the cache -------------------------------------------------------------------------------------

@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -17,8 +18,10 @@ from raftctl.cluster.state import Engine
 from raftctl.errors import UsageError
 from raftctl.formats import from_stored, to_stored
 from raftctl.inventory.yaml_file import parse_yaml
+from raftctl.sandbox.confine import server_options
+from raftctl.sandbox.dba_files import OptionFile
 from raftctl.sandbox.host import SOCKET_PATH_BYTES_MAX
-from raftctl.sandbox.mysqld import MySQLPlace
+from raftctl.sandbox.mysqld import MySQLPlace, write_private
 from raftctl.sandbox.network import LOOPBACK, NamespaceNetwork, free_ports, free_subnet
 
 CLUSTER = "sandbox"
@@ -35,13 +38,15 @@ class Shape(msgspec.Struct, frozen=True):
     """What `sandbox up` starts.
 
     `settings`: the cluster's settings, such as {"failover.cooldown": "5s"}. `image`: if set, the hosts are containers
-    based on it."""
+    based on it. `mysql_options`: the DBA's option files. `bootstrap`: if false, only the servers start."""
 
     nodes: int = 3
     witnesses: int = 0
     namespaces: bool = False
     settings: dict[str, str] = {}
     image: str = ""
+    mysql_options: tuple[OptionFile, ...] = ()
+    bootstrap: bool = True
 
     def with_engine(self) -> Shape:
         """Name the engine, even the default: `--engine semi-sync` changes nothing."""
@@ -68,6 +73,8 @@ class Layout(msgspec.Struct, frozen=True):
     tag: str
     subnet: str = ""
     image: str = ""
+    mysql_options: tuple[OptionFile, ...] = ()
+    bootstrap: bool = True
 
     def member(self, name: str) -> SandboxMember:
         """Return the member. Raises UsageError if there is none with this name."""
@@ -80,7 +87,24 @@ class Layout(msgspec.Struct, frozen=True):
     def shape(self) -> Shape:
         witnesses = sum(member.witness for member in self.members)
         namespaces = bool(self.subnet) and not self.image
-        return Shape(len(self.members) - witnesses, witnesses, namespaces, self.settings, self.image)
+        nodes = len(self.members) - witnesses
+        return Shape(nodes, witnesses, namespaces, self.settings, self.image, self.mysql_options, self.bootstrap)
+
+    @property
+    def is_rehearsal(self) -> bool:
+        """Whether the servers start as a DBA's would, without raftctl's settings."""
+        return bool(self.mysql_options) or not self.bootstrap
+
+    def dba_files(self, name: str) -> list[str] | None:
+        """Return the texts of a member's option files, those for all members first. None unless it is a rehearsal."""
+        texts = [file.text for whom in ("", name) for file in self.mysql_options if file.member == whom]
+        return texts if self.is_rehearsal else None
+
+    def server_id(self, name: str, version: tuple[int, int, int]) -> int:
+        """Return the member's server_id if its option files set none. No file gives it to another member."""
+        options = [option for file in self.mysql_options for option in server_options(file.text, version)]
+        taken = {option.value.lstrip("0") for option in options if option.name == "server_id"}
+        return next(n for n in itertools.count(self.names.index(name) + 1, 100) if str(n) not in taken)
 
     @property
     def engine(self) -> Engine:
@@ -138,11 +162,18 @@ def plan(directory: Path, shape: Shape) -> Layout:
             f"{directory} is too long: the paths of unix sockets in it would exceed {SOCKET_PATH_BYTES_MAX} bytes",
             hint="choose a directory with a shorter path",
         )
+    if shape.image and (shape.mysql_options or not shape.bootstrap):
+        raise UsageError(
+            "--mysql-options and --no-bootstrap work only with --driver local", hint="omit --driver docker"
+        )
     tag = hashlib.sha256(os.fsencode(directory)).hexdigest()[:6]
     subnet = free_subnet(int(tag, 16)) if shape.namespaces or shape.image else ""
-    layout = Layout(members=(), settings=shape.settings, tag=tag, subnet=subnet, image=shape.image)
+    layout = Layout((), shape.settings, tag, subnet, shape.image, tuple(shape.mysql_options), shape.bootstrap)
     for witness in [False] * shape.nodes + [True] * shape.witnesses:
         layout = extend(layout, witness=witness)
+    for file in shape.mysql_options:
+        if file.member and layout.member(file.member).witness:
+            raise UsageError(f"{file.member} is a witness: it has no mysqld", hint="name a member with data")
     return layout
 
 
@@ -163,10 +194,8 @@ def load(directory: Path) -> Layout:
 
 
 def save(directory: Path, layout: Layout) -> None:
-    """Save the layout atomically."""
-    draft = directory / f".{_FILE}.tmp"
-    draft.write_bytes(msgspec.json.format(to_stored(layout)))
-    draft.replace(directory / _FILE)
+    """Save the layout atomically. The DBA's options may hold secrets."""
+    write_private(directory / _FILE, msgspec.json.format(to_stored(layout)).decode())
 
 
 def inventory(directory: Path, layout: Layout) -> str:

@@ -49,7 +49,8 @@ class SupervisedUnit:
     - condition: the program starts only if this file exists
     - stale: files to remove before each start, because a dead process may have left them
     - nice: the nice value to set, if the system permits it
-    - stop: a command that stops the program; afterwards, any remaining processes get SIGKILL"""
+    - stop: a command that stops the program; afterwards, any remaining processes get SIGKILL
+    - stop_condition: `stop` runs only if this file exists; without `stop`, the program gets SIGTERM"""
 
     def __init__(self, name: str, spec: dict[str, Any], environment: dict[str, str]) -> None:
         self.name = name
@@ -83,7 +84,7 @@ class SupervisedUnit:
         self.restart_at = None
         if self._process is None or self._stopper is not None:
             return
-        if "stop" not in self._spec:
+        if "stop" not in self._spec or not _exists(self._spec, "stop_condition"):
             self.signal(signal.SIGTERM)
             return
         try:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.bootstrap.run import TIMEOUT_SECONDS
+from raftctl.errors import HostError
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.format1_cluster import retire_sandbox
@@ -30,13 +31,22 @@ def bring_up(
 ) -> AnySandbox:
     """Start and bootstrap a sandbox in `directory`. An existing sandbox keeps its data, and needs no `shape`.
 
+    If the shape says so, only the servers start, until somebody has bootstrapped them.
     `timeout` (seconds) applies each time the bootstrap waits, but not while the servers start. Raises RaftctlError."""
     with exclusive(directory):
-        sandbox = open_or_plan(directory, shape or (load(directory).shape if exists(directory) else Shape()))
+        is_new = not exists(directory)
+        sandbox = open_or_plan(directory, shape or (Shape() if is_new else load(directory).shape))
         sandbox.write_inventory()
         cluster = load_inventory(sandbox.inventory).cluster(CLUSTER)  # refuse a wrong --set before starting anything
         retire_sandbox(cluster, lambda: sandbox.down(purge=False))
-        sandbox.start_all(progress)
+        try:
+            sandbox.start_all(progress)
+        except HostError:
+            if is_new and sandbox.layout.mysql_options:  # so that the same command works with a corrected file
+                sandbox.down(purge=True)
+            raise
+        if not sandbox.has_cluster():
+            return sandbox
         bootstrap(cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS)
         if not sandbox.option_file.exists():
             _create_application(sandbox, cluster)
@@ -44,7 +54,7 @@ def bring_up(
 
 
 def _create_application(sandbox: AnySandbox, cluster: ClusterInventory) -> None:
-    password = secrets.token_urlsafe(18)
+    password = secrets.token_urlsafe(18) + "-aA1"  # validate_password may want each kind of character
     create_application(cluster, database=APPLICATION, user=APPLICATION, password=Secret(password))
     text = f"[client]\nuser={APPLICATION}\npassword={password}\ndatabase={APPLICATION}\n"
     descriptor = os.open(sandbox.option_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -28,6 +29,7 @@ from raftctl.errors import MySQLError, UsageError
 from raftctl.mysql.client import Endpoint, connect, unverified_tls
 from raftctl.mysql.errors import ReadOnly
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
+from raftctl.sandbox.dba_files import OptionFile
 from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.up import bring_up
 from raftctl.sandbox.writer import Tally, Writer
@@ -276,26 +278,48 @@ def start_stage(
     settings: tuple[str, ...] = (),
     image: str = "",
     disks: bool = False,
+    mysql_options: tuple[OptionFile, ...] = (),
 ) -> Iterator[Stage]:
     """Start a new healthy cluster, and remove it at the end.
 
     Skips the test if it cannot have network namespaces. With `image`, the hosts are containers based on it. With
     `disks`, each member has its own disk; raises HostError if that is impossible."""
-    if namespaces and (os.geteuid() != 0 or not shutil.which("ip")):
+    shape = Shape(nodes, witnesses, namespaces, parse_settings(settings), image, mysql_options)
+    with _started(shape, disks=disks) as (sandbox, own):
+        yield _stage(sandbox, own)
+
+
+@contextlib.contextmanager
+def start_servers(*mysql_options: OptionFile, **shape: Any) -> Iterator[AnySandbox]:
+    """Start a sandbox with `--no-bootstrap`, and remove it at the end. `shape`: further fields of Shape."""
+    with _started(Shape(mysql_options=mysql_options, bootstrap=False, **shape), disks=False) as (sandbox, _):
+        yield sandbox
+
+
+def stage_of(sandbox: AnySandbox) -> Stage:
+    """Return the stage of servers that the test has bootstrapped. Creates the application's account."""
+    return _stage(bring_up(sandbox.directory), {})
+
+
+def _stage(sandbox: AnySandbox, disks: Mapping[str, Disk]) -> Stage:
+    login = read_option_file(sandbox.option_file)
+    endpoint = Endpoint(user=login.user, password=login.password, tls=unverified_tls())
+    return Stage(sandbox, open_cluster(Options(inventory=sandbox.inventory)), login.database, endpoint, disks)
+
+
+@contextlib.contextmanager
+def _started(shape: Shape, *, disks: bool) -> Iterator[tuple[AnySandbox, dict[str, Disk]]]:
+    if shape.namespaces and (os.geteuid() != 0 or not shutil.which("ip")):
         pytest.skip("network namespaces need root and the ip command")
     parent = Path(tempfile.mkdtemp(prefix="rc-"))  # a unix socket's path must stay short
     directory, sandbox = parent / "s", None
-    shape = Shape(nodes, witnesses, namespaces, parse_settings(settings), image)
     try:
         with contextlib.ExitStack() as mounts:
             own = _disks(directory, shape, mounts) if disks else {}
             try:
-                with watched_sandbox(directory, in_containers=bool(image)):
+                with watched_sandbox(directory, in_containers=bool(shape.image)):
                     sandbox = bring_up(directory, shape)
-                    cluster = open_cluster(Options(inventory=sandbox.inventory))
-                    login = read_option_file(sandbox.option_file)
-                    endpoint = Endpoint(user=login.user, password=login.password, tls=unverified_tls())
-                    yield Stage(sandbox, cluster, login.database, endpoint, own)
+                    yield sandbox, own
             finally:
                 from raftctl.sandbox.cluster import open_sandbox
 
