@@ -13,25 +13,10 @@
   become: true
   gather_facts: false
   any_errors_fatal: true
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars:
-    mysql_service: "{{ raftctl_mysql_service | default(raftctl.mysql.service | default('mysql.service')) }}"
-    mysql_socket: "{{ raftctl_mysql_socket | default(raftctl.mysql.socket | default('/run/mysqld/mysqld.sock')) }}"
-    mysql_admin: "{{ raftctl.mysql.admin_user | default('root') }}"
-    mysql_login: |  # an option file for MySQL's programs. They read it from stdin, so no process list shows the password
-      [client]
-      {% if mysql_admin_password | default('') != '' %}
-      password={{ mysql_admin_password | string | to_json(ensure_ascii=false) }}
-      {% endif %}
-    raftctl_directory: "{{ raftctl_dir | default('/var/lib/raftctl') }}"
-    mysql_command:
-      - mysql
-      - --defaults-extra-file=/dev/stdin
-      - "--socket={{ mysql_socket }}"
-      - "--user={{ mysql_admin }}"
-      - --batch
-      - --skip-column-names
-    has_mysql: "{{ raftctl_role | default('data') != 'witness' }}"
-    in_group: "{{ raftctl.engine | default('semi-sync') == 'group' }}"
+    in_group: "{{ raftctl_settings.engine | default('semi-sync') == 'group' }}"
     read_only_values: "{{ ansible_play_hosts_all | map('extract', hostvars, 'mysql_read_only') | map(attribute='stdout', default='') }}"
     read_only: "{{ dict(ansible_play_hosts_all | zip(read_only_values)) }}"  # '1', '0', or '' without MySQL
     some_hosts: "{{ ansible_play_hosts_all | length < groups[cluster] | length }}"
@@ -45,6 +30,13 @@
         that: cluster is defined and uninstall_confirm | default('') == cluster
         fail_msg: confirm with -e cluster=NAME -e uninstall_confirm=NAME
       run_once: true
+
+    - name: Find MySQL
+      ansible.builtin.import_tasks: tasks/find_mysql.yml
+
+    - name: Log in to MySQL
+      ansible.builtin.import_tasks: tasks/log_in.yml
+      when: has_mysql
 
     - name: Find the primary
       ansible.builtin.command:

@@ -266,8 +266,11 @@ def _playbook_variables() -> Iterator[str]:
     directory = PACKAGE.parent / "playbooks"
     for path in [*directory.glob("*.yml"), *directory.glob("*/*")]:
         text, is_playbook = path.read_text(), path.parent == directory
-        names = re.findall(r"(?<![\w.])(\w+) (?:\| default\(|is defined)", text)
-        names += [name for play in yaml.safe_load(text) for name in play.get("vars", {})] if is_playbook else []
+        plays = yaml.safe_load(text) if is_playbook else []
+        shared = [(directory / name).read_text() for play in plays for name in play.get("vars_files", ())]
+        names = re.findall(r"(?<![\w.])(\w+) (?:\| default\(|is defined)", "".join([text, *shared]))
+        names += [name for play in plays for name in play.get("vars", {})]
+        names += [name for one in shared for name in yaml.safe_load(one)]
         yield from (f"playbook {path.name if is_playbook else '*'} {name}" for name in names)
 
 

@@ -38,6 +38,7 @@ def play(directory: Path, *, read_only: int, limit: str = "all", **more: str) ->
     variables = {
         "cluster": "orders",
         "uninstall_confirm": "orders",
+        "raftctl_dir": f"{directory}/raftctl",
         "mysql_command": [f"{directory}/mysql"],
         "option_directories": [f"{directory}/{{{{ inventory_hostname }}}}"],
     }
