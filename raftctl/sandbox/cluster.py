@@ -206,9 +206,8 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
         existing = layouts.load(directory)
         if existing.shape.with_engine() != shape.with_engine():
             raise UsageError(
-                f"{directory} already contains a sandbox with other hosts, settings or option files",
-                hint=f"use --nodes {existing.shape.nodes} --witnesses {existing.shape.witnesses} and the other flags "
-                f"as before, or remove the sandbox first: `raftctl sandbox down {directory} --purge`",
+                f"{directory} already contains a sandbox with other hosts or settings, or other option files",
+                hint=f"omit the flags to start it as it was, or run `raftctl sandbox down {directory} --purge`",
             )
         return _sandbox(directory, existing)
     layout = layouts.plan(directory, shape)

@@ -245,3 +245,11 @@ def test_stop_waits_for_the_stop_command(make_host: HostMaker, tmp_path: Path) -
     pid.write_text(str(pid_of(services, Unit.MYSQLD)))
     services.stop(Unit.MYSQLD, timeout=T)
     assert done.exists()
+
+
+def test_without_its_condition_the_stop_command_gives_way_to_sigterm(make_host: HostMaker, tmp_path: Path) -> None:
+    program = shell("trap 'echo clean; exit' TERM; echo ready; while :; do sleep 0.05; done")
+    host = make_host(mysqld={"argv": program, "stop": ["true"], "stop_condition": str(tmp_path / "none")})
+    wait_until(lambda: "ready" in output(host, "mysqld"), what="the program handles SIGTERM", timeout=T)
+    host.services.stop(Unit.MYSQLD, timeout=T)
+    assert "clean" in output(host, "mysqld")
