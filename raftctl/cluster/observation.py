@@ -6,6 +6,7 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.address import join_address
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 
@@ -45,7 +46,7 @@ class Channel(msgspec.Struct, frozen=True):
     @property
     def source(self) -> str:
         """The source's address, in the same format as a member's."""
-        return f"{self.source_host}:{self.source_port}"
+        return join_address(self.source_host, self.source_port)
 
     @property
     def cannot_connect(self) -> bool:

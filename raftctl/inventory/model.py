@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from raftctl.cluster.address import join_address as join_address  # noqa: PLC0414 (re-exported)
 from raftctl.cluster.names import full_name
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
@@ -158,11 +159,6 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
         if name not in self.clusters:
             raise UsageError(f"{self.path} has no cluster {name}", hint=f"its clusters are {', '.join(names)}")
         return self.clusters[name]
-
-
-def join_address(host: str, port: int) -> str:
-    """Return `host:port`, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def data_names(hosts: Collection[InventoryHost]) -> tuple[str, ...]:

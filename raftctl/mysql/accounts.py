@@ -11,10 +11,14 @@ starts. And raftctl locks a replication account only on the primary."""
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from raftctl.cluster.names import in_account
+from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection
+from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.password_hash import stored_form
+from raftctl.mysql.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.sessions import end_sessions_of
 from raftctl.secret import Secret
 
@@ -69,6 +73,18 @@ READER_TABLES = (  # in performance_schema; `observe` reads them
     "metadata_locks",
 )
 
+NO_EXPIRY_OR_HISTORY = (
+    "PASSWORD EXPIRE NEVER PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY PASSWORD REQUIRE CURRENT OPTIONAL"
+)
+_NO_CONNECTION_LIMIT = "WITH MAX_USER_CONNECTIONS 100000"  # the largest max_connections; 0 means the global limit
+_POLICY_PRIVILEGE = "AUTHENTICATION_POLICY_ADMIN"  # from 8.0.27; see `policy_privileges`
+_UNKNOWN_PRIVILEGE = (1064, 1149, 3619)  # ER_PARSE_ERROR, ER_SYNTAX_ERROR, ER_ILLEGAL_PRIVILEGE_LEVEL
+_WEAK_PASSWORD = 1819  # ER_NOT_VALID_PASSWORD
+_RESTRICTS_SESSIONS = """
+SELECT IFNULL(@@GLOBAL.init_connect, '') <> ''
+  /*!80028 OR LEAST(@@GLOBAL.connection_memory_limit, @@GLOBAL.global_connection_memory_limit) < 1 << 62 */
+"""
+
 
 def replication_user(member: str) -> str:
     """Return the account with which `member` replicates."""
@@ -99,8 +115,25 @@ def create_admin(conn: Connection, password: Secret, privileges: Collection[str]
             conn.execute(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s WITH GRANT OPTION", account)
             conn.execute("GRANT SELECT ON performance_schema.* TO %s@%s WITH GRANT OPTION", account)
             conn.execute("GRANT SELECT (user, host, account_locked) ON mysql.user TO %s@%s", account)
+            _grant_if_possible(conn, _POLICY_PRIVILEGE, account)
         for host in ADMIN_HOSTS:
             conn.execute("ALTER USER %s@%s ACCOUNT UNLOCK", (ADMIN_USER, host))
+
+
+def _grant_if_possible(conn: Connection, privilege: str, account: tuple[str, str]) -> None:
+    """Grant `privilege`, unless the DBA's account lacks it or the server does not know it."""
+    try:
+        conn.execute(f"GRANT {privilege} ON *.* TO %s@%s WITH GRANT OPTION", account)
+    except MySQLError as error:
+        if not isinstance(error, AccessDenied) and error.code not in _UNKNOWN_PRIVILEGE:
+            raise
+
+
+def policy_privileges(conn: Connection) -> tuple[str, ...]:
+    """Return what an account needs in addition to create raftctl's accounts under `authentication_policy`."""
+    policy = conn.scalar("SELECT COALESCE(/*!80027 @@GLOBAL.authentication_policy, */ '*')")
+    first, *others = (factor.strip().partition(":")[0].lower() for factor in policy.split(","))
+    return () if first in ("*", "caching_sha2_password") and not any(others) else (_POLICY_PRIVILEGE,)
 
 
 def create_remote_account(
@@ -193,6 +226,32 @@ def keep_accounts(
     locked_users = {replication_user(member) for member in locked}
     for user, password in passwords.items():
         create_remote_account(conn, user, password, locked=user in locked_users, privileges=privileges)
+    lift_limits(conn, restricted=restricts_sessions(conn), privileges=privileges, timeout=timeout)
+
+
+def restricts_sessions(conn: Connection) -> bool:
+    """Whether the server has `init_connect` or a memory limit for accounts without CONNECTION_ADMIN."""
+    return bool(conn.scalar(_RESTRICTS_SESSIONS))
+
+
+def lift_limits(conn: Connection, *, restricted: bool, privileges: Collection[str], timeout: float) -> None:
+    """Exempt raftctl's accounts from what the server imposes on applications. Changes no password.
+
+    `restricted`: the result of `restricts_sessions`. `privileges`: those that replication accounts always have.
+
+    An `init_connect` that fails keeps a replica out. One that writes waits for that very replica's acknowledgement.
+    Only CONNECTION_ADMIN skips it. But offline_mode does not disconnect an account with that privilege, so replicas
+    still hear a fenced primary, and `failover.cooldown` applies. No safety rule depends on that: replicas stop by
+    themselves (rule R3), and ACCOUNT LOCK holds for everybody (rule R6). Still, accounts have it only while needed."""
+    remote = sorted(_remote_users(conn, timeout=timeout))
+    every = [part for user in (ADMIN_USER, *remote) for host in _hosts(user) for part in (user, host)]
+    always = {FENCER_USER} | (set(remote) - {READER_USER} if "CONNECTION_ADMIN" in privileges else set())
+    others = [user for user in remote if user not in always]
+    change = "GRANT CONNECTION_ADMIN ON *.* TO" if restricted else "REVOKE CONNECTION_ADMIN ON *.* FROM"
+    with unlogged_and_writable(conn):
+        conn.execute(f"ALTER USER IF EXISTS {', '.join(['%s@%s'] * (len(every) // 2))} {_NO_CONNECTION_LIMIT}", every)
+        if others:
+            conn.execute(change + ",".join([" %s@'%%'"] * len(others)), others)
 
 
 def missing_accounts(conn: Connection, users: Collection[str], *, timeout: float) -> list[str]:
@@ -219,11 +278,8 @@ def add_passwords(conn: Connection, passwords: Mapping[str, Secret]) -> None:
     Never call this twice for one change: MySQL keeps only two passwords, so it would drop the one still in use. Manual:
     https://dev.mysql.com/doc/refman/8.4/en/password-management.html#dual-passwords"""
     accounts = [(user, host, password) for user, password in passwords.items() for host in _hosts(user)]
-    specification = "%s@%s IDENTIFIED WITH caching_sha2_password BY %s RETAIN CURRENT PASSWORD"
     with unlogged_and_writable(conn):
-        conn.execute(
-            f"ALTER USER {', '.join([specification] * len(accounts))}", tuple(part for one in accounts for part in one)
-        )
+        set_passwords(conn, "ALTER USER", accounts, each="RETAIN CURRENT PASSWORD")
 
 
 def drop_earlier_passwords(conn: Connection, users: Collection[str]) -> None:
@@ -244,12 +300,30 @@ def _create(conn: Connection, account: tuple[str, str], password: Secret, *, req
     """Create `account` (user and host), or set its password.
 
     `options` apply only to a new account. The password never expires, because that would stop replication."""
-    identified = (
-        f"%s@%s IDENTIFIED WITH caching_sha2_password BY %s REQUIRE {require}"
-        " PASSWORD EXPIRE NEVER PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY"
-    )
-    conn.execute(f"CREATE USER IF NOT EXISTS {identified} {options}", (*account, password))
-    conn.execute(f"ALTER USER {identified}", (*account, password))
+    rules = f"REQUIRE {require} {_NO_CONNECTION_LIMIT} {NO_EXPIRY_OR_HISTORY}"
+    set_passwords(conn, "CREATE USER IF NOT EXISTS", [(*account, password)], end=f"{rules} {options}")
+    set_passwords(conn, "ALTER USER", [(*account, password)], end=rules)
+
+
+def set_passwords(
+    conn: Connection, verb: str, accounts: Sequence[tuple[str, str, Secret]], *, each: str = "", end: str = ""
+) -> None:
+    """Run CREATE USER or ALTER USER for `accounts` (user, host, password). `each` follows every password.
+
+    The passwords are random, but validate_password may ask for more than the 32 characters that replication accepts,
+    or find a word in them. Then this sends their hashes, which it does not check."""
+
+    def send(keyword: str, form: Callable[[Secret], Secret]) -> None:
+        listed = ", ".join([f"%s@%s IDENTIFIED WITH caching_sha2_password {keyword} %s {each}"] * len(accounts))
+        values = [part for user, host, password in accounts for part in (user, host, form(password))]
+        conn.execute(f"{verb} {listed} {end}", values)
+
+    try:
+        send("BY", lambda password: password)
+    except MySQLError as error:
+        if error.code != _WEAK_PASSWORD:
+            raise
+        send("AS", stored_form)
 
 
 @contextlib.contextmanager
@@ -264,7 +338,7 @@ def _unlogged(conn: Connection) -> Iterator[None]:
         yield
     finally:
         if conn.is_open:
-            conn.execute("SET SESSION sql_log_bin = 1, SESSION lock_wait_timeout = DEFAULT")
+            conn.execute("SET SESSION sql_log_bin = 1, SESSION lock_wait_timeout = %s", (LOCK_WAIT_SECONDS,))
 
 
 @contextlib.contextmanager

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from raftctl.mysql.accounts import NO_EXPIRY_OR_HISTORY, set_passwords
 from raftctl.mysql.client import Connection
 from raftctl.secret import Secret
 
 
 def create_database(conn: Connection, database: str, *, user: str, password: Secret) -> None:
-    account = "%s@'%%' IDENTIFIED WITH caching_sha2_password BY %s REQUIRE NONE"
     conn.execute(f"CREATE DATABASE IF NOT EXISTS `{database}`")
-    conn.execute(f"CREATE USER IF NOT EXISTS {account}", (user, password))
-    conn.execute(f"ALTER USER {account}", (user, password))
+    for verb in ("CREATE USER IF NOT EXISTS", "ALTER USER"):
+        set_passwords(conn, verb, [(user, "%", password)], end=f"REQUIRE NONE {NO_EXPIRY_OR_HISTORY}")
     conn.execute(f"GRANT ALL ON `{database}`.* TO %s@'%%'", (user,))
 
 

@@ -15,10 +15,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from raftctl.cluster.address import join_address
 from raftctl.errors import HostError, MySQLError
+from raftctl.mysql import session_settings
 from raftctl.mysql.driver import pymysql
 from raftctl.mysql.errors import (
     KIND_BY_CODE,
+    UNKNOWN_SYSTEM_VARIABLE,
     AccessDenied,
     ConnectFailed,
     ConnectionLost,
@@ -29,14 +32,13 @@ from raftctl.mysql.errors import (
     TooManyConnections,
     UnknownServer,
 )
+from raftctl.mysql.masking import masked
 from raftctl.secret import Secret
 
 Row = dict[str, Any]
 Password = Secret | Callable[[], Secret]
 Argument = str | int | float | Secret | None
 
-# wait_timeout (8 hours by default) must not close an idle connection: that would look as if mysqld had died.
-_SESSION_SETTINGS = "SET SESSION wait_timeout = 31536000, sql_mode = DEFAULT, time_zone = '+00:00'"
 _POLL_SECONDS = 0.002
 _SERVER_LOST = 2013  # CR_SERVER_LOST
 _CREDENTIALS = struct.Struct("3i")  # ucred: process, user, group
@@ -66,7 +68,7 @@ class Endpoint:
     program: str = ""
 
     def __str__(self) -> str:
-        return self.unix_socket or f"{self.host}:{self.port}"
+        return self.unix_socket or join_address(self.host, self.port)
 
 
 class _Session(pymysql.connections.Connection):
@@ -78,6 +80,14 @@ class _Session(pymysql.connections.Connection):
         self.deadline = time.monotonic() + timeout
         self._read_timeout = self._write_timeout = timeout
 
+    def set_up(self) -> None:
+        try:
+            self.query(session_settings.COMPLETE)
+        except pymysql.MySQLError as error:
+            if error.args[:1] != (UNKNOWN_SYSTEM_VARIABLE,):
+                raise
+            self.query(session_settings.BASIC)
+
     def _read_packet(self, *args: Any) -> Any:
         if time.monotonic() > self.deadline:
             raise pymysql.err.OperationalError(_SERVER_LOST, "timed out") from TimeoutError()
@@ -85,7 +95,7 @@ class _Session(pymysql.connections.Connection):
 
 
 class Connection:
-    """A session in autocommit mode. Use it in one thread at a time.
+    """A session in autocommit mode, with `session_settings`. Use it in one thread at a time.
 
     `timeout`: the default deadline of a call, in seconds. `thread_id`: the server's id of this session, for KILL."""
 
@@ -209,25 +219,27 @@ def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> C
     password = endpoint.password() if callable(endpoint.password) else endpoint.password
     session: Any = _Session(
         user=endpoint.user,
-        password=password.reveal(),
+        password=password.reveal().encode(errors="surrogateescape"),  # PyMySQL would encode it as Latin-1
         host=endpoint.host or "localhost",
         port=endpoint.port,
         unix_socket=endpoint.unix_socket or None,
         ssl=endpoint.tls,
         ssl_disabled=endpoint.tls is None,
         connect_timeout=max(connect_timeout, 0.001),
-        init_command=_SESSION_SETTINGS,
         program_name=endpoint.program,
-        autocommit=True,
+        autocommit=None,
         charset="utf8mb4",
+        collation=session_settings.COLLATION,
         defer_connect=True,
     )
     session.allow(connect_timeout)
     while True:
         try:
             session.connect(_dialled(endpoint, session, connect_timeout))
+            session.set_up()
             return Connection(session, endpoint, timeout)
         except pymysql.MySQLError as error:
+            session._force_close()
             cause = getattr(error, "original_exception", None)
             if isinstance(cause, FileNotFoundError | ConnectionRefusedError) and endpoint.listens():
                 # mysqld still serves clients over TCP. So it must count as silent and be fenced, not count as dead.
@@ -270,9 +282,7 @@ def _translate(error: pymysql.MySQLError, where: str, args: Sequence[Argument]) 
     code, text = _code_and_text(error)
     if isinstance(error.__cause__ or error.__context__, TimeoutError):
         return StatementTimeout(f"{where}: no answer before the deadline", code=code)
-    if any(isinstance(arg, Secret) for arg in args):
-        # The server quotes a part of the statement, escaped and cut anywhere, so the secret cannot be masked.
-        text = "the server's message is withheld because it may quote a password"
+    text = masked(text, [arg for arg in args if isinstance(arg, Secret)])
     return KIND_BY_CODE.get(code, MySQLError)(f"{where}: {text} (MySQL error {code})", code=code)
 
 

@@ -51,6 +51,14 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
 
     Raises NotVerified if replication does not stop. The server then stays in offline_mode, and the caller must kill it.
     Raises MySQLError if MySQL refuses the CLONE. The server is then read-only and accepts clients again."""
+    host = donor.host.lower()  # MySQL compares it with the list in lower case
+    if ":" in host:  # MySQL splits each entry of clone_valid_donor_list at its first colon
+        raise MySQLError(
+            f"MySQL cannot CLONE from an IPv6 address such as {host}, but only from a host name for it",
+            hint="give each member a host name as its address",
+        )
+    conn.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{host}:{donor.port}",), timeout=_STATEMENT_SECONDS)
+    conn.execute("SET GLOBAL clone_ssl_ca = %s", (donor.authority or None,), timeout=_STATEMENT_SECONDS)
     # CLONE needs super_read_only off, so offline_mode must keep the clients out
     conn.execute("SET GLOBAL offline_mode = ON", timeout=_STATEMENT_SECONDS)
     try:
@@ -58,13 +66,11 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
         end_replication(conn, timeout=_STATEMENT_SECONDS)
     except MySQLError as error:  # for example, MySQL refuses to stop the applier during a backup lock
         raise NotVerified(f"cannot stop replication: {error}") from None
-    conn.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{donor.host}:{donor.port}",), timeout=_STATEMENT_SECONDS)
-    conn.execute("SET GLOBAL clone_ssl_ca = %s", (donor.authority or None,), timeout=_STATEMENT_SECONDS)
     conn.execute("SET GLOBAL super_read_only = OFF", timeout=_STATEMENT_SECONDS)
     try:
         conn.execute(
             "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s REQUIRE SSL",
-            (donor.user, donor.host, donor.port, donor.password),
+            (donor.user, host, donor.port, donor.password),
             timeout=timeout,
         )
     except ConnectionLost:

@@ -65,6 +65,8 @@ class NotVerified(MySQLError):
     """The server accepted the statements, but their effect did not show in time."""
 
 
+UNKNOWN_SYSTEM_VARIABLE = 1193  # ER_UNKNOWN_SYSTEM_VARIABLE
+
 # https://dev.mysql.com/doc/mysql-errors/8.4/en/server-error-reference.html and client-error-reference.html
 KIND_BY_CODE: dict[int, type[MySQLError]] = {
     0: ConnectionLost,  # PyMySQL: the socket was closed earlier

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from raftctl.mysql.accounts import ADMIN_USER, FENCER_USER, REPLICATION_USERS_LIKE
 from raftctl.mysql.client import Connection
 from raftctl.mysql.errors import LockWaitTimeout, NotVerified
+from raftctl.mysql.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.sessions import kill
 
 # Replicas are excluded by account, because they look like clients until their dump starts.
@@ -37,7 +38,8 @@ def is_read_only(conn: Connection, *, timeout: float) -> bool:
 def set_offline(conn: Connection, *, timeout: float) -> None:
     """Set offline_mode: disconnect and refuse all users who lack CONNECTION_ADMIN.
 
-    Clients and replicas get an error, but mysqld does not cancel commits that wait for a replica.
+    Clients get an error, and so do replicas unless `accounts.lift_limits` gave them that privilege.
+    But mysqld does not cancel commits that wait for a replica.
     These commits must never be acknowledged. So the caller must then kill mysqld or promote another member.
     Raises StatementTimeout if the SET hangs, for example because a waiting CREATE USER blocks it."""
     conn.execute("SET GLOBAL offline_mode = ON", timeout=timeout)
@@ -112,4 +114,4 @@ def _short_lock_wait(conn: Connection, timeout: float) -> Iterator[None]:
         yield
     finally:
         if conn.is_open:
-            conn.execute("SET SESSION lock_wait_timeout = DEFAULT", timeout=timeout)
+            conn.execute("SET SESSION lock_wait_timeout = %s", (LOCK_WAIT_SECONDS,), timeout=timeout)

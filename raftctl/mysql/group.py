@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftctl.cluster.address import join_address
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
@@ -138,7 +139,7 @@ def parse_view(own: Row, members: Sequence[Row]) -> GroupView:
         members=tuple(
             GroupMember(
                 server_uuid=row["member_uuid"],
-                address=f"{row['host']}:{row['port']}",
+                address=join_address(row["host"], row["port"]),
                 state=GroupState(row["state"]),
                 is_primary=row["role"] == "PRIMARY",
             )
@@ -290,10 +291,10 @@ def leave(conn: Connection, *, timeout: float) -> None:
 def set_primary(conn: Connection, server_uuid: str, *, running_transactions_s: int, timeout: float) -> None:
     """Make `server_uuid` the primary. `conn` may be a connection to any member.
 
-    Running transactions have `running_transactions_s` seconds to commit. Then MySQL ends their sessions."""
-    conn.execute(
-        "SELECT group_replication_set_as_primary(%s, %s)", (server_uuid, running_transactions_s), timeout=timeout
-    )
+    Running transactions have `running_transactions_s` seconds to commit. Then MySQL ends their sessions.
+    Before 8.0.29, MySQL has no such limit and waits until they have ended."""
+    statement = "SELECT group_replication_set_as_primary(%s /*!80029 , %s */)"
+    conn.execute(statement, (server_uuid, running_transactions_s), timeout=timeout)
 
     def is_primary() -> bool:
         primary = read_view(conn).primary

@@ -18,9 +18,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection, Row
+from raftctl.mysql.errors import UNKNOWN_SYSTEM_VARIABLE
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
-
-_UNKNOWN_SYSTEM_VARIABLE = 1193  # ER_UNKNOWN_SYSTEM_VARIABLE
 
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). While a group changes its primary,
 # MySQL refuses or delays all other queries.
@@ -128,7 +127,7 @@ def _observe(conn: Connection, timeout: float | None) -> MySQLObservation:
     try:
         (settings,) = _query(conn, f"SELECT JSON_OBJECT({_SETTINGS}{_SEMI_SYNC}) AS found", timeout)
     except MySQLError as error:
-        if error.code != _UNKNOWN_SYSTEM_VARIABLE:
+        if error.code != UNKNOWN_SYSTEM_VARIABLE:
             raise
         (settings,) = _query(conn, f"SELECT JSON_OBJECT({_SETTINGS}) AS found", timeout)
     return parse_observation(channel_rows, settings["status"], settings)

@@ -1,6 +1,7 @@
 """Start, stop and redirect the replication of one server (rules R3 and R5).
 
-Each function verifies its result before it returns. Each statement and each wait may take `timeout` seconds."""
+Each function verifies its result before it returns. Each statement and each wait may take `timeout` seconds.
+Each statement names the default channel: without that, it would act on all channels or be refused."""
 
 from __future__ import annotations
 
@@ -21,9 +22,36 @@ _WAIT_SLICE_S = 1.0
 _POLL_SECONDS = 0.01
 LATE_START_SECONDS = 0.2  # a killed START REPLICA can still start the receiver within this time
 HEARTBEAT_SECONDS = 0.05  # how often an idle source sends a heartbeat; `Settings.deaf_seconds` depends on this
+STOP_RECEIVER = "STOP REPLICA IO_THREAD FOR CHANNEL ''"
 
-# Require TLS, and reconnect every second for ever. Missing heartbeats reveal a silent source (replica_net_timeout).
-_SOURCE_OPTIONS = "SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 4294967295"
+# MySQL keeps every option that a CHANGE REPLICATION SOURCE does not name. So these two lists name all that a DBA may
+# have set for another source or account.
+_RECEIVER_OPTIONS = (
+    "SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 4294967295",  # reconnect every second for ever
+    f"SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_SECONDS}",  # missing heartbeats reveal a silent source
+    "SOURCE_BIND = '', NETWORK_NAMESPACE = ''",
+    "SOURCE_SSL = 1, SOURCE_SSL_VERIFY_SERVER_CERT = 0",  # MySQL's own certificates have no host name
+    "SOURCE_SSL_CAPATH = '', SOURCE_SSL_CERT = '', SOURCE_SSL_KEY = '', SOURCE_SSL_CRL = '', SOURCE_SSL_CRLPATH = ''",
+    "SOURCE_SSL_CIPHER = '', SOURCE_TLS_VERSION = '', SOURCE_TLS_CIPHERSUITES = NULL",
+    "SOURCE_PUBLIC_KEY_PATH = '', GET_SOURCE_PUBLIC_KEY = 0",
+    "IGNORE_SERVER_IDS = ()",  # any member may become the primary
+)
+# MySQL accepts these only while the applier is stopped.
+_APPLIER_OPTIONS = (
+    "SOURCE_AUTO_POSITION = 1, ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS = OFF",
+    "SOURCE_CONNECTION_AUTO_FAILOVER = 0 /*!80027 , GTID_ONLY = 0 */",  # only the Raft log chooses the source
+    # the applier must accept whatever the primary has committed
+    "PRIVILEGE_CHECKS_USER = NULL, REQUIRE_ROW_FORMAT = 0, REQUIRE_TABLE_PRIMARY_KEY_CHECK = STREAM",
+)
+_CONFIGURED = """
+SELECT COMPRESSION_ALGORITHM AS compression,
+       AUTO_POSITION = '1' AND SOURCE_CONNECTION_AUTO_FAILOVER = '0' /*!80027 AND GTID_ONLY = '0' */
+       AND PRIVILEGE_CHECKS_USER IS NULL AND REQUIRE_ROW_FORMAT = 'NO' AND REQUIRE_TABLE_PRIMARY_KEY_CHECK = 'STREAM'
+       AND SSL_ALLOWED = 'YES' AND CONNECTION_RETRY_INTERVAL = 1 AND CONNECTION_RETRY_COUNT = 4294967295
+       AND ROUND(HEARTBEAT_INTERVAL, 3) = %s AS is_ours
+FROM performance_schema.replication_connection_configuration
+JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME) WHERE CHANNEL_NAME = ''
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,7 +85,7 @@ def stop_receiving(conn: Connection, *, spare: Collection[int], timeout: float) 
     late = LATE_START_SECONDS if end_own_sessions(conn, spare=spare, timeout=timeout) else 0.0
     deadline = time.monotonic() + late
     while True:
-        conn.execute("STOP REPLICA IO_THREAD", timeout=timeout)
+        conn.execute(STOP_RECEIVER, timeout=timeout)
         conn.wait_until("the receiver to stop", lambda: receiver_state(conn) == "OFF", timeout)
         if time.monotonic() >= deadline:
             return
@@ -66,12 +94,12 @@ def stop_receiving(conn: Connection, *, spare: Collection[int], timeout: float) 
 
 def start_receiver(conn: Connection, *, timeout: float) -> None:
     """Start receiving from the configured source. Does not wait for the connection."""
-    conn.execute("START REPLICA IO_THREAD", timeout=timeout)
+    conn.execute("START REPLICA IO_THREAD FOR CHANNEL ''", timeout=timeout)
     conn.wait_until("the receiver to start", lambda: receiver_state(conn) != "OFF", timeout)
 
 
 def start_applier(conn: Connection, *, timeout: float) -> None:
-    conn.execute("START REPLICA SQL_THREAD", timeout=timeout)
+    conn.execute("START REPLICA SQL_THREAD FOR CHANNEL ''", timeout=timeout)
     conn.wait_until("the applier to start", lambda: applier_state(conn) == "ON", timeout)
 
 
@@ -80,7 +108,7 @@ def stop_replica(conn: Connection, *, timeout: float) -> None:
 
     Skips an applier that is not running: during a backup lock, MySQL would refuse to stop it (error 3857)."""
     both = "" if applier_state(conn) == "ON" else " IO_THREAD"
-    conn.execute(f"STOP REPLICA{both}", timeout=timeout)
+    conn.execute(f"STOP REPLICA{both} FOR CHANNEL ''", timeout=timeout)
     stopped = ("OFF", "OFF")
     conn.wait_until("replication to stop", lambda: (receiver_state(conn), applier_state(conn)) == stopped, timeout)
 
@@ -133,27 +161,23 @@ def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
     Otherwise this raises NotApplied. To save time, the applier keeps running if only the address or account changes.
     MySQL rolls back a partly received transaction when the new source's first event arrives. Manual:
     https://dev.mysql.com/doc/refman/8.4/en/change-replication-source-to.html"""
-    configured = conn.query(
-        "SELECT HOST AS host, PORT AS port, USER AS user, AUTO_POSITION = '1' AND SSL_ALLOWED = 'YES'"
-        " AND CONNECTION_RETRY_INTERVAL = 1 AND CONNECTION_RETRY_COUNT = 4294967295"
-        " AND ROUND(HEARTBEAT_INTERVAL, 3) = %s AS is_ours"
-        " FROM performance_schema.replication_connection_configuration WHERE CHANNEL_NAME = ''",
-        (HEARTBEAT_SECONDS,),
-    )
+    configured = conn.query(_CONFIGURED, (HEARTBEAT_SECONDS,))
     has_our_options = bool(configured and configured[0]["is_ours"])
-    conn.execute("STOP REPLICA IO_THREAD", timeout=timeout)
+    conn.execute(STOP_RECEIVER, timeout=timeout)
     _refuse_unapplied(conn)
     if not has_our_options:
         end_replication(conn, timeout=timeout)
     if applier_state(conn) == "OFF":
         # All relay logs are applied, so RESET REPLICA loses nothing. If mysqld was killed while it deleted relay logs,
         # their index lists missing files. Replication then starts only after a reset (errors 1871, 1872).
-        conn.execute("RESET REPLICA", timeout=timeout)
+        conn.execute("RESET REPLICA FOR CHANNEL ''", timeout=timeout)
+    # The DBA's compression stays, but the new source may not offer it.
+    algorithms = {"uncompressed", *(configured[0]["compression"].lower().split(",") if configured else ())} - {""}
+    options = ", ".join(_RECEIVER_OPTIONS + (() if has_our_options else _APPLIER_OPTIONS))
     conn.execute(
-        # Always give SOURCE_HEARTBEAT_PERIOD: otherwise MySQL sets the period to half of replica_net_timeout.
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_USER = %s, SOURCE_PASSWORD = %s,"
-        " SOURCE_SSL_CA = %s, SOURCE_HEARTBEAT_PERIOD = %s" + ("" if has_our_options else ", " + _SOURCE_OPTIONS),
-        (source.host, source.port, source.user, source.password, source.authority, HEARTBEAT_SECONDS),
+        f" SOURCE_SSL_CA = %s, SOURCE_COMPRESSION_ALGORITHMS = %s, {options} FOR CHANNEL ''",
+        (source.host, source.port, source.user, source.password, source.authority, ",".join(sorted(algorithms))),
         timeout=timeout,
     )
 
@@ -162,10 +186,10 @@ def forget_source(conn: Connection, *, timeout: float) -> None:
     """Stop replication and remove its configuration: a primary has no source.
 
     Raises NotApplied if received transactions are not applied yet, because this deletes the relay log (rule R5)."""
-    conn.execute("STOP REPLICA IO_THREAD", timeout=timeout)
+    conn.execute(STOP_RECEIVER, timeout=timeout)
     _refuse_unapplied(conn)
     end_replication(conn, timeout=timeout)
-    conn.execute("RESET REPLICA ALL", timeout=timeout)
+    conn.execute("RESET REPLICA ALL FOR CHANNEL ''", timeout=timeout)
 
 
 def has_channels(conn: Connection) -> bool:
@@ -196,8 +220,11 @@ def end_applier(conn: Connection, *, timeout: float) -> None:
 
 def _coordinator(conn: Connection) -> frozenset[int]:
     rows = conn.query(
-        "SELECT PROCESSLIST_ID AS id FROM performance_schema.threads"
-        " JOIN performance_schema.replication_applier_status_by_coordinator USING (THREAD_ID) WHERE CHANNEL_NAME = ''"
+        "SELECT PROCESSLIST_ID AS id FROM performance_schema.threads WHERE THREAD_ID IN ("
+        " SELECT THREAD_ID FROM performance_schema.replication_applier_status_by_coordinator WHERE CHANNEL_NAME = ''"
+        # With replica_parallel_workers = 0 there is no coordinator, and the applier is listed as worker 0.
+        ") OR THREAD_ID IN (SELECT THREAD_ID FROM performance_schema.replication_applier_status_by_worker"
+        " WHERE CHANNEL_NAME = '' AND WORKER_ID = 0)"
     )
     return frozenset(row["id"] for row in rows)
 

@@ -18,7 +18,7 @@ from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.errors import NotVerified
 from raftctl.mysql.relay_log import UNSYNCED_EVENTS, sync_relay_logs
-from raftctl.mysql.replication import receiver_state, start_receiver
+from raftctl.mysql.replication import STOP_RECEIVER, receiver_state, start_receiver
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 from raftctl.mysql.sessions import end_own_sessions
 
@@ -167,7 +167,7 @@ def become_replica(conn: Connection, *, acknowledging: bool, timeout: float) -> 
     # acknowledges anyway, or fails a moment later (error 13117). So its current status alone proves nothing.
     restart = receives and not as_wanted
     if restart:
-        conn.execute("STOP REPLICA IO_THREAD", timeout=timeout)
+        conn.execute(STOP_RECEIVER, timeout=timeout)
         conn.wait_until("the receiver to stop", lambda: receiver_state(conn) == "OFF", timeout)
     if acknowledging:
         # Enable semi-sync last: if the sync times out on a slow disk, the replica must not look ready to acknowledge.

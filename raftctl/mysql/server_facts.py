@@ -8,7 +8,7 @@ import msgspec
 
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.mysql.accounts import ADMIN_PRIVILEGES, is_own
+from raftctl.mysql.accounts import ADMIN_PRIVILEGES, is_own, policy_privileges
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection
 from raftctl.mysql.clone import is_cloning
@@ -144,7 +144,7 @@ def missing_privileges(conn: Connection, needed: Collection[str]) -> tuple[str, 
         "SELECT PRIVILEGE_TYPE FROM information_schema.USER_PRIVILEGES WHERE IS_GRANTABLE = 'YES'"
         " AND GRANTEE = CONCAT('\\'', REPLACE(CURRENT_USER(), '@', '\\'@\\''), '\\'')",
     )
-    return tuple(privilege for privilege in needed if privilege not in grantable)
+    return tuple(privilege for privilege in (*needed, *policy_privileges(conn)) if privilege not in grantable)
 
 
 def _named(conn: Connection, sql: str) -> dict[str, str]:

@@ -26,7 +26,7 @@ class KeepSettings(Action, frozen=True):
 
 
 class CheckAccounts(Action, frozen=True):
-    """Check whether somebody dropped replication accounts that KeepAccounts created."""
+    """Check whether somebody dropped replication accounts that KeepAccounts created, or changed `init_connect`."""
 
     members: tuple[tuple[str, str], ...]  # names and uids
 

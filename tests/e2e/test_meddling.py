@@ -13,7 +13,7 @@ from raftctl.mysql.client import connect
 from raftctl.mysql.observe import observe
 from raftctl.sandbox.cluster import Target
 from tests.support.dba import dba_of
-from tests.support.stage import Stage
+from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
@@ -217,3 +217,27 @@ def as_owner(stage: Stage, member: str, statements: Sequence[str]) -> None:
     with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=30.0) as conn:
         for statement in statements:
             conn.execute(statement)
+
+
+def test_autocommit_off_and_an_auditing_init_connect_survive_a_failover_and_a_switchover(stage: Stage) -> None:
+    """Only the application may write to the audit table, so init_connect fails for every other account."""
+    members = by_role(stage)
+    audit = f"`{stage.database}`.logins"
+    with connect_soon(stage) as app:
+        app.execute(f"CREATE TABLE {audit} (id SERIAL PRIMARY KEY, who VARCHAR(300))")
+    settings = ["SET PERSIST autocommit = OFF", f"SET PERSIST init_connect = 'INSERT INTO {audit} (who) SELECT USER()'"]
+    with stage.writing() as writer:
+        for member in members:
+            meddle(stage, member, settings)
+        stage.sandbox.kill(members[0], Target.MYSQLD)
+        stage.wait_new_primary(members[0])
+        assert writer.wait_for(20, 60), stage.story()
+        stage.sandbox.start(members[0], Target.MYSQLD)
+        stage.make_primary(members[0])
+        assert writer.wait_for(20, 60), stage.story()
+    stage.verify(writer)
+    with connect_soon(stage) as app:
+        assert {row["who"].partition("@")[0] for row in app.query("SELECT who FROM logins")} == {stage.login.user}
+    defaults = ["SET GLOBAL autocommit = ON, GLOBAL init_connect = ''", "RESET PERSIST autocommit"]
+    for member in members:
+        meddle(stage, member, [*defaults, "RESET PERSIST init_connect"])

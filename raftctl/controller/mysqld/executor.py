@@ -68,6 +68,7 @@ class ActionExecutor:
         self._group = GroupActions(context, authorities)
         self._login = Remembered(context.directory / "source-login")
         self._accounts = Remembered(context.directory / "accounts-made")
+        self._limits = Remembered(context.directory / "limits-lifted")
         self._killed = Remembered(context.directory / "killed-in-group")
 
     def carry_out(self, action: do.Action, epoch: int = 0) -> Answer:
@@ -123,9 +124,12 @@ class ActionExecutor:
                 semisync.become_source(conn, acks, spare=self._spare(), timeout=seconds)
             case do.LockAccounts(members):
                 accounts.lock_exactly(conn, members, known=self._context.members().keys(), timeout=seconds)
+                self._lift_limits(conn)  # a new primary cannot wait for the next CheckAccounts
             case do.KeepAccounts():
                 self._keep_accounts(conn, action)
+                self._lift_limits(conn)
             case do.CheckAccounts(members):
+                self._lift_limits(conn)
                 users = accounts.remote_users(dict(members))
                 return tuple(accounts.missing_accounts(conn, users, timeout=ACCOUNTS_SECONDS))
             case do.DisableOfflineMode():
@@ -187,9 +191,20 @@ class ActionExecutor:
         if self._accounts.is_known(*made) and accounts.are(conn, users, timeout=ACCOUNTS_SECONDS):
             return  # setting a password again would wait for backups, and delete the second password during a rotation
         self._accounts.forget()
+        self._limits.forget()
         privileges = self._profile.replication_privileges
         accounts.keep_accounts(conn, passwords, locked=action.locked, privileges=privileges, timeout=STATEMENT_SECONDS)
         self._accounts.remember(*made)
+
+    def _lift_limits(self, conn: Connection) -> None:
+        """Adapt the accounts if the DBA has set or cleared `init_connect`, or an earlier release created them."""
+        restricted = accounts.restricts_sessions(conn)
+        done = (variables.read(conn, "server_uuid"), str(restricted))
+        if not self._limits.is_known(*done):
+            self._limits.forget()
+            privileges = self._profile.replication_privileges
+            accounts.lift_limits(conn, restricted=restricted, privileges=privileges, timeout=ACCOUNTS_SECONDS)
+            self._limits.remember(*done)
 
     # --- rebuild ---------------------------------------------------------------------------------------
 

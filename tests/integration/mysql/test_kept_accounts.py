@@ -78,3 +78,20 @@ def test_accounts_that_are_not_right_are_made(why: str, mysqld_factory: MySQLFac
         password = Secret("Another-1") if why == "another password" else PASSWORD
         a_new_controller(member, tmp_path, password).carry_out(KEEP)
         assert root.scalar(stored, (replication_user("db2"),)) not in (None, before)
+
+
+def test_accounts_follow_init_connect_and_keep_their_passwords(mysqld_factory: MySQLFactory, tmp_path: Path) -> None:
+    (member,) = start_members(mysqld_factory, "db1")
+    controller = a_new_controller(member, tmp_path)
+    controller.carry_out(KEEP)
+    exempt = "SELECT COUNT(*) FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN' AND user = 'raftctl_repl_db2'"
+    stored = "SELECT authentication_string, max_user_connections FROM mysql.user ORDER BY user, host"
+    with member.root() as root:
+        before = root.query(stored)
+        root.execute("ALTER USER raftctl@localhost, raftctl_read WITH MAX_USER_CONNECTIONS 0")  # as in 1.0.0
+        for action in (do.CheckAccounts(KEEP.members), do.LockAccounts(()), KEEP):
+            for init_connect in ("DO 1", ""):
+                root.execute("SET GLOBAL init_connect = %s", (init_connect,))
+                controller.carry_out(action)
+                assert root.scalar(exempt) == bool(init_connect), action
+        assert root.query(stored) == before

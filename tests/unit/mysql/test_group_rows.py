@@ -95,3 +95,8 @@ def test_a_server_outside_a_group() -> None:
 def test_majority(own: str, others: list[str], has_majority: bool) -> None:
     members = [row(uuid, 3306, state) for uuid, state in zip((DB2, DB3), others, strict=False)]
     assert parse_view(OWN, [*members, row(DB1, 3306, own, "PRIMARY")]).has_majority is has_majority
+
+
+def test_an_ipv6_address_is_spelled_like_a_members() -> None:
+    view = parse_view(OWN, [row(DB1, 3306, "ONLINE") | {"host": "2001:db8::1"}])
+    assert view.members[0].address == "[2001:db8::1]:3306"
