@@ -13,9 +13,12 @@ import typer
 from raftctl.cli.main import app
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
+from raftctl.cluster.state import Engine
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
 from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
+from raftctl.mysql.requirements.row import Requirement
+from raftctl.mysql.requirements.table import sections
 from raftctl.mysql.server_config import member_settings, render
 
 HERE: Final = Path(__file__).parent
@@ -92,8 +95,48 @@ last, so it overrides yours. Only `port`, `socket`, `bind_address` and the names
 You may change `binlog_expire_logs_seconds` and `replica_parallel_workers`: use `SET PERSIST` on each host.
 
 ```ini
-{render(mysql)}```
+{render(setting for setting in mysql if not setting.is_correction)}```
+
+[Requirements](requirements.md#settings-that-bootstrap-repairs) lists further settings, which only replace a harmful
+value.
 """
+
+
+def requirements() -> str:
+    text = """# Requirements for MySQL servers
+
+`raftctl doctor`, `bootstrap` and `member add` check each server against these rows. In `doctor -o json`, a finding has
+the row's name in `requirement`. [What hosts need](../requirements.md) covers the operating system.
+
+| follows | meaning |
+|---|---|
+| repair | `bootstrap` corrects it, and its plan says how. On a host that is set up, `doctor` fails until then, or warns if only a restart is pending |
+| not promotable | the server could not take over safely. The check fails for a data member, and warns for an `async` member |
+| refuse | the check fails. Only you can decide what to change |
+| warn | the cluster works, but you must know |
+
+A setting that no row names needs no change. Among them are `binlog_row_image`, `binlog_checksum`,
+`binlog_transaction_compression`, `event_scheduler`, `init_connect`, `require_secure_transport`, `skip_name_resolve`,
+`sql_replica_skip_counter` (which has no effect with GTIDs), and all buffer sizes.
+"""  # noqa: E501
+    for alike in zip(*map(sections, Engine), strict=True):
+        rows: dict[str, dict[Engine, Requirement]] = {}
+        for engine, section in zip(Engine, alike, strict=True):
+            for row in section.rows:
+                rows.setdefault(row.name, {})[engine] = row
+        text += (
+            f"\n## {alike[0].title}\n\n| name | violated if | why it matters | follows | fix |\n|---|---|---|---|---|\n"
+        )
+        text += "".join(_requirement(by_engine) for by_engine in rows.values())
+    return text
+
+
+def _requirement(by_engine: dict[Engine, Requirement]) -> str:
+    (engine, row), *others = by_engine.items()
+    follows = row.consequence + (f": {row.when}" if row.when else "")
+    follows += "".join(f" (`engine: {name}`: {other.when})" for name, other in others if other.when is not row.when)
+    only = "" if others else f" (`engine: {engine}`)"
+    return f"| `{row.name}`{only} | {row.violated_if} | {row.why} | {follows} | {row.fix} |\n"
 
 
 def api() -> str:
@@ -181,6 +224,7 @@ The metrics `raftctl_group_...` exist only with `engine: group`.
 PAGES: Final[dict[str, Callable[[], str]]] = {
     "commands.md": commands,
     "settings.md": settings,
+    "requirements.md": requirements,
     "api.md": api,
     "metrics.md": metrics_page,
 }

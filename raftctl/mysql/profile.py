@@ -10,7 +10,7 @@ from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import Engine
 from raftctl.mysql import accounts, fencing, group, semisync, server_config, version
 from raftctl.mysql.client import Connection
-from raftctl.mysql.server_config import Setting
+from raftctl.mysql.server_config import Setting, When
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,6 +58,7 @@ _GROUP: Final = EngineProfile(
             "OFF",
             "after a start it joins the group only when its controller says so",
         ),
+        *server_config.info_repositories(When.RESTART),  # Group Replication does not start without them
     ),
     admin_privileges=accounts.ADMIN_PRIVILEGES + accounts.GROUP_ADMIN_PRIVILEGES,
     replication_privileges=accounts.REPLICATION_PRIVILEGES + accounts.GROUP_MEMBER_PRIVILEGES,

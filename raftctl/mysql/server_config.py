@@ -29,6 +29,29 @@ class When(enum.StrEnum):
     RESTART = "restart"  # no member works without it
 
 
+class Accepts(NamedTuple):
+    """Decides whether a server's value will do. `refuses` names the other values, for the reference page."""
+
+    refuses: str
+    test: Callable[[str], bool]
+
+    def __call__(self, value: str) -> bool:
+        return self.test(value)
+
+
+def _only(value: str) -> Accepts:
+    return Accepts(f"not `{value}`", lambda found: found.upper() == value.upper())
+
+
+def _all_but(*values: str) -> Accepts:
+    return Accepts(" or ".join(f"`{value}`" for value in values), lambda found: found not in values)
+
+
+def _at_least(least: int) -> Accepts:
+    """performance_schema shows -1 for a size that grows as needed."""
+    return Accepts(f"below {least}", lambda found: not found.isdigit() or int(found) >= least)
+
+
 class Setting(NamedTuple):
     """A line of raftctl's option file. It replaces the DBA's value, with two exceptions.
 
@@ -41,12 +64,22 @@ class Setting(NamedTuple):
     why: str = ""
     when: When = When.NEXT_START
     is_default: bool = False
-    accepts: Callable[[str], bool] | None = None
+    accepts: Accepts | None = None
     outlives: bool = False
 
     @property
     def variable(self) -> str:
         return self.name.removeprefix("loose_")
+
+    @property
+    def is_correction(self) -> bool:
+        """Whether a server with MySQL's defaults does not get it."""
+        return self.accepts is not None and not self.is_default
+
+
+def correction(name: str, value: str, why: str, when: When, accepts: Accepts | None = None) -> Setting:
+    """Return a setting that only replaces a harmful value. By default, every other value is harmful."""
+    return Setting(name, value, why, when, accepts=accepts or _only(value))
 
 
 def member_settings(
@@ -80,6 +113,7 @@ def member_settings(
             "the controller can connect when max_connections is reached",
             When.RESTART_LATER,
             is_default=True,
+            accepts=Accepts("not set", bool),
         ),
         Setting("admin_port", str(admin_port), is_default=True),
         Setting(
@@ -92,6 +126,8 @@ def member_settings(
         *_BINARY_LOG,
         *_of_older_versions(version),
         *_REPLICATION,
+        *_CORRECTIONS,
+        *_PERFORMANCE_SCHEMA,
         *_SEMI_SYNC,
         *engine_options,
     ]
@@ -125,6 +161,41 @@ _REPLICATION = (
         is_default=True,
     ),
 )
+_CORRECTIONS = (
+    correction("binlog_error_action", "ABORT_SERVER", "mysqld commits nothing that it cannot log", When.ONLINE),
+    correction("binlog_order_commits", "ON", "transactions commit in the order of the binary log", When.ONLINE),
+    correction("loose_binlog_skip_flush_commands", "OFF", "Percona Server logs raftctl's empty commits", When.ONLINE),
+    correction(
+        "innodb_flush_method",
+        "fsync",
+        "InnoDB's writes reach the disk (rule R2)",
+        When.RESTART,
+        _all_but("nosync", "littlesync"),
+    ),
+    correction("max_allowed_packet", str(64 << 20), "CLONE works", When.ONLINE, _at_least(2 << 20)),
+    correction("replica_exec_mode", "STRICT", "a replica whose rows differ stops and is not promoted", When.ONLINE),
+    correction("replica_skip_errors", "OFF", "a replica has the rows of all its GTIDs", When.RESTART_REPLICA),
+)
+
+
+def _size(name: str, value: int, least: int, why: str, when: When) -> Setting:
+    return correction(f"performance_schema_{name}", str(value), why, when, _at_least(least))
+
+
+_FINDS_SESSIONS = "raftctl finds every session that it must end (rules R6, R8)"
+_FINDS_LOCKS = "raftctl finds the clients that block a change of primary"
+METADATA_LOCKS = "wait/lock/metadata/sql/mdl"  # the instrument
+_PERFORMANCE_SCHEMA = (
+    correction("performance_schema", "ON", "raftctl sees sessions, locks and replication threads", When.RESTART),
+    _size("max_thread_instances", -1, 1000, _FINDS_SESSIONS, When.RESTART),
+    _size("max_thread_classes", 100, 80, _FINDS_SESSIONS, When.RESTART),
+    _size("max_stage_classes", 175, 150, "raftctl sees what a session waits for", When.RESTART_LATER),
+    _size("session_connect_attrs_size", 512, 256, "raftctl recognizes its watchdog's sessions", When.RESTART_LATER),
+    _size("max_metadata_locks", -1, 10_000, _FINDS_LOCKS, When.RESTART_LATER),
+    # These two options have no variable. `server_facts.global_variables` reads their effect.
+    correction("performance_schema_instrument", f"{METADATA_LOCKS}=ON", _FINDS_LOCKS, When.RESTART_LATER),
+    correction("performance_schema_consumer_global_instrumentation", "ON", _FINDS_LOCKS, When.RESTART_LATER),
+)
 # With `loose_`, mysqld starts even if a plugin does not load. It is read-only then, and can be repaired.
 _SEMI_SYNC = (
     # One line for each library: MySQL drops the rest of a list at the first plugin that is loaded already.
@@ -147,12 +218,23 @@ _SEMI_SYNC = (
 
 def _of_older_versions(version: tuple[int, int, int]) -> Iterable[Setting]:
     """The prefix `loose_` lets mysqld start with this file after an upgrade to a version without these settings."""
+    if version < (8, 3, 0):
+        why = "replicas can apply in parallel, and a group can find conflicts"
+        yield correction("loose_transaction_write_set_extraction", "XXHASH64", why, When.ONLINE, _all_but("OFF"))
+        yield from info_repositories(When.RESTART_REPLICA)
     if version < (8, 4, 0):  # since 8.4, MySQL always uses WRITESET
         why = "replicas apply in parallel"
         yield Setting("loose_binlog_transaction_dependency_tracking", "WRITESET", why, When.ONLINE, is_default=True)
-    if version < (8, 0, 27):
-        why = "replica_preserve_commit_order needs it before 8.0.27"
-        yield Setting("loose_replica_parallel_type", "LOGICAL_CLOCK", why, When.ONLINE)
+    if version < (9, 5, 0):
+        why = "replica_preserve_commit_order works"
+        parallel = correction("loose_replica_parallel_type", "LOGICAL_CLOCK", why, When.ONLINE)
+        yield parallel._replace(is_default=version < (8, 0, 27))  # MySQL's default was DATABASE
+
+
+def info_repositories(when: When) -> list[Setting]:
+    """Before 8.3, a replica can keep its state in files. mysqld moves it to the tables when it starts."""
+    why = "the state of replication survives a crash"
+    return [correction(f"loose_{log}_info_repository", "TABLE", why, when) for log in ("master", "relay_log")]
 
 
 def render(settings: Iterable[Setting], overrides: Mapping[str, str] | None = None) -> str:

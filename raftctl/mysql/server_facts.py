@@ -1,28 +1,66 @@
-"""Collect the facts about a server that bootstrap checks. Changes nothing."""
+"""Collect the facts about a server that the table of requirements judges. Changes nothing."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import posixpath
+import re
+from collections.abc import Collection, Mapping
 
 import msgspec
 
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, is_own, policy_privileges
 from raftctl.mysql.certificates import read_certificate
-from raftctl.mysql.client import Connection
+from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import is_cloning
-from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.errors import AccessDenied, StatementTimeout
 from raftctl.mysql.group import read_view
+from raftctl.mysql.server_config import METADATA_LOCKS
 
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
 _INSTALLED_ACCOUNTS = frozenset({"root", "mysql.sys", "mysql.session", "mysql.infoschema", "debian-sys-maint"})
+REPLICATION_FILTERS = frozenset(
+    f"replicate_{kind}"
+    for kind in ("do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table", "rewrite_db")
+)
+_BINLOG_STATUS_SECONDS = 2.0
+_GLOBAL_GRANT = re.compile(r"GRANT ([A-Z_, ]+) ON \*\.\* TO ")
+_RULE = re.compile(r"\([^)]*\)|[^,]+")  # a rule of replicate_rewrite_db is a pair: (from,to)
+_STATUS = """('Ssl_server_not_after', 'Innodb_redo_log_enabled',
+  'Rpl_semi_sync_source_clients', 'Rpl_semi_sync_master_clients',
+  'Rpl_semi_sync_replica_status', 'Rpl_semi_sync_slave_status')"""
+_PLUGINS = """SELECT PLUGIN_NAME AS name, PLUGIN_TYPE AS kind, PLUGIN_LIBRARY AS `library`
+FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'"""
+_CHANNELS = """SELECT CHANNEL_NAME, HOST, PORT, COALESCE(DESIRED_DELAY, 0)
+FROM performance_schema.replication_connection_configuration
+LEFT JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME)
+WHERE LEFT(CHANNEL_NAME, 18) <> 'group_replication_'"""
+_TABLESPACES = """SELECT COALESCE(SUM(FILE_SIZE), 0) AS bytes, COALESCE(SUM(ENCRYPTION = 'Y'), 0) AS encrypted
+FROM information_schema.INNODB_TABLESPACES"""
+_EVENTS = """SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) AS name FROM information_schema.EVENTS
+WHERE STATUS = 'ENABLED' ORDER BY name LIMIT 5"""
 
 
 class ReplicationChannel(msgspec.Struct, frozen=True):
     name: str
     source_host: str
     source_port: int
+    delay_seconds: int = 0
+
+
+class Replica(msgspec.Struct, frozen=True):
+    """A server that replicates from this one. `host` is its report_host, which may be empty."""
+
+    server_uuid: str
+    server_id: int
+    host: str = ""
+
+
+class Plugin(msgspec.Struct, frozen=True):
+    kind: str  # as in information_schema.PLUGINS
+    library: str = ""  # empty if it is built in
 
 
 class UserTables(msgspec.Struct, frozen=True):
@@ -54,55 +92,160 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     data_bytes: int = 0  # estimated size of a CLONE from this server; 0 if unknown
     group: GroupView | None = None  # the MySQL group that it is in
     group_received: GTIDSet = GTIDSet()  # GTIDs received from a MySQL group, even if the server has left the group
+    plugin_details: dict[str, Plugin] = {}  # of the active plugins
+    plugin_files: frozenset[str] | None = None  # the files in plugin_dir; None if unknown: SQL cannot list them
+    disabled_plugins: frozenset[str] = frozenset()  # loaded, but turned off or failed
+    # Filters are pairs of option and rule, such as ("replicate_do_db", "app"). None if unknown.
+    replication_filters: tuple[tuple[str, str], ...] | None = ()
+    binlog_filters: tuple[tuple[str, str], ...] | None = ()
+    replicas: tuple[Replica, ...] = ()
+    semi_sync_clients: int = 0  # how many replicas acknowledge to this server
+    acknowledges: bool = False  # this server acknowledges to its source
+    has_grant_tables: bool = True
+    has_redo_log: bool = True
+    has_encrypted_tablespaces: bool = False
+    has_keyring: bool | None = False  # None if unknown
+    outside_directories: tuple[str, ...] = ()  # hold tablespaces, and are not in the data directory
+    anonymous_hosts: tuple[str, ...] = ()  # the hosts of accounts without a user name
+    enabled_events: tuple[str, ...] = ()  # at most five; only the DBA's account sees events
+    prepared_xa: int = 0
 
 
-def mysql_facts(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts:
-    """Collect the facts about one server. Raises MySQLError.
+def mysql_facts(
+    conn: Connection, *, is_admin: bool, own_account: bool, needed: Collection[str] = ADMIN_PRIVILEGES
+) -> ServerFacts:
+    """Collect the facts about one server. Also works with performance_schema = OFF. Raises MySQLError.
 
-    Set `is_admin` if `conn` uses the DBA's account. Set `own_account` if raftctl's MySQL account works."""
-    variables = _named(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.global_variables")
-    dynamic = _column(
-        conn, "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE VARIABLE_SOURCE = 'DYNAMIC'"
-    )
-    plugins = _column(conn, "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'")
-    tables = user_tables(conn) if is_admin else None
-    channels = conn.query(
-        "SELECT CHANNEL_NAME, HOST, PORT FROM performance_schema.replication_connection_configuration"
-        " WHERE CHANNEL_NAME NOT LIKE 'group\\_replication\\_%'"
-    )
-    channel = _named(
-        conn, "SELECT PROPERTY, VALUE FROM performance_schema.tls_channel_status WHERE CHANNEL = 'mysql_main'"
-    )
-    tls = channel.get("Enabled", "").lower() == "yes"
+    Set `is_admin` if `conn` uses the DBA's account, which must be able to grant the `needed` privileges.
+    Set `own_account` if raftctl's MySQL account works."""
+    missing = missing_privileges(conn, needed) if is_admin else ()
+    try:
+        facts = _read(conn, is_admin=is_admin, own_account=own_account)
+    except AccessDenied as error:
+        if not missing:
+            raise
+        what = f"the DBA's account cannot inspect the server, and cannot grant {', '.join(missing)}: {error}"
+        raise MySQLError(what, hint="set mysql.admin_user to an account such as root") from None
+    return msgspec.structs.replace(facts, missing_privileges=missing)
+
+
+def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts:
+    variables = global_variables(conn)
+    status = _named(conn, f"SHOW GLOBAL STATUS WHERE Variable_name IN {_STATUS}")
+    plugins = {row["name"]: Plugin(row["kind"], row["library"] or "") for row in conn.query(_PLUGINS)}
+    channels = tuple(ReplicationChannel(*row.values()) for row in conn.query(_CHANNELS))
+    versions = variables["tls_version"].lower()
+    tls = bool(status["Ssl_server_not_after"]) and ("tlsv1.2" in versions or "tlsv1.3" in versions)
+    tablespaces = conn.query(_TABLESPACES)[0]
     view = read_view(conn)
     return ServerFacts(
         version=variables["version"],
         server_uuid=variables["server_uuid"],
         variables=variables,
-        dynamic=dynamic,
-        plugins=plugins,
-        # performance_schema.global_variables truncates values to 1024 characters
+        dynamic=_column(
+            conn, "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE VARIABLE_SOURCE = 'DYNAMIC'"
+        ),
+        plugins=frozenset(plugins),
+        # SHOW GLOBAL VARIABLES truncates values to 1024 characters
         gtid_executed=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed")),
         gtid_purged=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_purged")),
-        tables=tables,
+        tables=user_tables(conn) if is_admin else None,
         tls=tls,
         verifiable=tls and bool(read_certificate(conn.endpoint, None, timeout=conn.timeout).authority),
-        channels=tuple(ReplicationChannel(row["CHANNEL_NAME"], row["HOST"], row["PORT"]) for row in channels),
-        missing_privileges=missing_privileges(conn, ADMIN_PRIVILEGES) if is_admin else (),
+        channels=channels,
         own_account=own_account,
+        has_grant_tables=_has_grant_tables(conn),
         cloning="clone" in plugins and is_cloning(conn),
         unused=is_admin and not channels and _is_unused(conn),
-        data_bytes=_data_bytes(conn) if is_admin else 0,
+        data_bytes=int(tablespaces["bytes"]) if is_admin else 0,
         group=None if view.state is GroupState.OFFLINE else view,
         group_received=view.gtid_received,
+        plugin_details=plugins,
+        disabled_plugins=_column(
+            conn, "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'DISABLED'"
+        ),
+        replication_filters=_replication_filters(conn, variables),
+        binlog_filters=_binlog_filters(conn, variables),
+        replicas=tuple(
+            Replica(row["Replica_UUID"], row["Server_Id"], row["Host"]) for row in conn.query("SHOW REPLICAS")
+        ),
+        semi_sync_clients=sum(int(status.get(f"Rpl_semi_sync_{role}_clients", 0)) for role in ("source", "master")),
+        acknowledges=any(status.get(f"Rpl_semi_sync_{role}_status") == "ON" for role in ("replica", "slave")),
+        has_redo_log=status.get("Innodb_redo_log_enabled") != "OFF",
+        has_encrypted_tablespaces=bool(tablespaces["encrypted"]),
+        # Without a keyring, this question leaves a warning in the error log. So members are not asked again.
+        has_keyring=None if own_account else _has_keyring(conn, plugins, variables),
+        outside_directories=_outside_directories(conn, variables["datadir"]),
+        anonymous_hosts=tuple(sorted(_column(conn, "SELECT host FROM mysql.user WHERE user = ''"))),
+        enabled_events=tuple(row["name"] for row in conn.query(_EVENTS)),
+        prepared_xa=_prepared_xa(conn) if is_admin else 0,
     )
 
 
-def _data_bytes(conn: Connection) -> int:
+def global_variables(conn: Connection) -> dict[str, str]:
+    """Return all global variables, and the effect of two options of performance_schema that have no variable."""
+    found = _named(conn, "SHOW GLOBAL VARIABLES")
+    if found.get("performance_schema") != "ON":
+        return found
+    row = conn.query(
+        "SELECT (SELECT ENABLED FROM performance_schema.setup_instruments WHERE NAME = %s) AS locks,"
+        " (SELECT ENABLED FROM performance_schema.setup_consumers WHERE NAME = 'global_instrumentation') AS anything",
+        (METADATA_LOCKS,),
+    )[0]
+    locks, anything = ("ON" if row[name] == "YES" else "OFF" for name in ("locks", "anything"))
+    return found | {
+        "performance_schema_instrument": f"{METADATA_LOCKS}={locks}",
+        "performance_schema_consumer_global_instrumentation": anything,
+    }
+
+
+def _replication_filters(conn: Connection, variables: Mapping[str, str]) -> tuple[tuple[str, str], ...] | None:
+    """Return the global filters and those of the default channel. None if nothing shows them."""
+    if variables.get("performance_schema") == "ON":
+        columns = "SELECT FILTER_NAME, FILTER_RULE FROM performance_schema"
+        rows = conn.query(f"{columns}.replication_applier_global_filters")
+        rows += conn.query(f"{columns}.replication_applier_filters WHERE CHANNEL_NAME = ''")
+        lists = [(row["FILTER_NAME"], row["FILTER_RULE"]) for row in rows]
+    elif channel := [row for row in conn.query("SHOW REPLICA STATUS") if not row["Channel_Name"]]:
+        lists = [(name, rules) for name, rules in channel[0].items() if name.lower() in REPLICATION_FILTERS]
+    else:
+        return None
+    return tuple(sorted({(name.lower(), rule) for name, rules in lists for rule in _RULE.findall(rules)}))
+
+
+def _binlog_filters(conn: Connection, variables: Mapping[str, str]) -> tuple[tuple[str, str], ...] | None:
+    """Return None if the server does not answer in time.
+
+    Only this statement shows them, and it hangs while commits wait for a replica. So it gets a session of its own."""
+    numbers = tuple(map(int, re.findall(r"\d+", variables["version"])[:2]))
+    statement = "SHOW BINARY LOG STATUS" if numbers >= (8, 2) else "SHOW MASTER STATUS"
     try:
-        return int(conn.scalar("SELECT COALESCE(SUM(FILE_SIZE), 0) FROM information_schema.INNODB_TABLESPACES"))
-    except AccessDenied:  # the account lacks the PROCESS privilege
-        return 0
+        with connect(conn.endpoint, connect_timeout=conn.timeout, timeout=_BINLOG_STATUS_SECONDS) as own:
+            rows = own.query(statement)
+    except StatementTimeout:
+        return None
+    columns = ("Binlog_Do_DB", "Binlog_Ignore_DB")
+    return tuple((name.lower(), rule) for row in rows for name in columns for rule in _RULE.findall(row[name]))
+
+
+def _has_keyring(conn: Connection, plugins: Mapping[str, Plugin], variables: Mapping[str, str]) -> bool | None:
+    if any(plugin.kind == "KEYRING" for plugin in plugins.values()):
+        return True
+    if variables.get("performance_schema") != "ON":
+        return None
+    status = _named(conn, "SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status")
+    return status.get("Component_status") == "Active"
+
+
+def _outside_directories(conn: Connection, datadir: str) -> tuple[str, ...]:
+    """Undo tablespaces do not count: CLONE puts them into the recipient's own directory."""
+    paths = _column(conn, "SELECT PATH FROM information_schema.INNODB_DATAFILES WHERE PATH LIKE '/%.ibd'")
+    return tuple(sorted({posixpath.dirname(path) for path in paths if not path.startswith(datadir)}))
+
+
+def _prepared_xa(conn: Connection) -> int:
+    may_list = _has_grant_tables(conn) and "XA_RECOVER_ADMIN" in _privileges(conn)
+    return len(conn.query("XA RECOVER CONVERT XID")) if may_list else 0
 
 
 _USER_TABLES = (
@@ -136,15 +279,25 @@ def _is_unused(conn: Connection) -> bool:
 
 
 def missing_privileges(conn: Connection, needed: Collection[str]) -> tuple[str, ...]:
-    """Return the `needed` privileges that this account cannot grant.
+    """Return the `needed` global privileges that this session cannot grant. Its active roles count."""
+    if not _has_grant_tables(conn):
+        return ()
+    held = _privileges(conn)
+    return tuple(privilege for privilege in (*needed, *policy_privileges(conn)) if not held.get(privilege))
 
-    A privilege that the account has only through a role counts as missing."""
-    grantable = _column(
-        conn,
-        "SELECT PRIVILEGE_TYPE FROM information_schema.USER_PRIVILEGES WHERE IS_GRANTABLE = 'YES'"
-        " AND GRANTEE = CONCAT('\\'', REPLACE(CURRENT_USER(), '@', '\\'@\\''), '\\'')",
-    )
-    return tuple(privilege for privilege in (*needed, *policy_privileges(conn)) if privilege not in grantable)
+
+def _has_grant_tables(conn: Connection) -> bool:
+    return not str(conn.scalar("SELECT CURRENT_USER()")).startswith("skip-grants")
+
+
+def _privileges(conn: Connection) -> dict[str, bool]:
+    """Return the session's global privileges, each with whether it can grant it."""
+    held: dict[str, bool] = {}
+    for line in _column(conn, "SHOW GRANTS"):
+        if grant := _GLOBAL_GRANT.match(line):
+            for privilege in map(str.strip, grant[1].split(",")):
+                held[privilege] = held.get(privilege, False) or line.endswith(" WITH GRANT OPTION")
+    return held
 
 
 def _named(conn: Connection, sql: str) -> dict[str, str]:

@@ -105,6 +105,7 @@ def _preset(
         admin_port=place.admin_port,
         engine_options=engine_options,
     )
+    settings = [one for one in settings if not one.is_correction]
     settings = [one for one in settings if not (one.is_default and {one.name, one.variable} & overrides.keys())]
     names = [name for one in settings for name in (one.name, one.variable)]
     text = render(settings, {name: overrides.pop(name) for name in names if name in overrides})

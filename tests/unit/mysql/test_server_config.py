@@ -37,7 +37,7 @@ def test_every_version_gets_the_settings_that_the_safety_rules_need(version: tup
 
 def test_settings_that_a_version_does_not_need_are_left_out() -> None:
     assert "loose_replica_parallel_type" in settings((8, 0, 26))
-    assert "loose_replica_parallel_type" not in settings((8, 0, 27))
+    assert "loose_replica_parallel_type" not in settings((9, 7, 4))
     assert "loose_binlog_transaction_dependency_tracking" in settings((8, 0, 42))
     assert "loose_binlog_transaction_dependency_tracking" not in settings((8, 4, 0))
 

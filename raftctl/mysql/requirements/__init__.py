@@ -1,0 +1,1 @@
+"""What raftctl needs from MySQL servers, as one table (`table.py`). Pure: server facts in, violations out."""

@@ -1,0 +1,150 @@
+"""Rows on what a server stores: tables, tablespaces, events and prepared transactions."""
+
+from __future__ import annotations
+
+import posixpath
+from typing import Final
+
+from raftctl.cluster.state import Engine
+from raftctl.mysql.requirements.row import REFUSE, WARN, Others, Section, Server
+
+ROWS: Final = Section("Data")
+
+
+def _would_break_writes(server: Server) -> bool:
+    """Whether writes that work today would fail, because the server is about to join a group."""
+    return server.profile.refuses_unsafe_tables and not server.is_set_up and server.facts.group is None
+
+
+def _not_innodb(server: Server) -> str | None:
+    tables = server.facts.tables.not_innodb if server.facts.tables else ()
+    return f"tables that do not use InnoDB: {', '.join(tables)}" if tables else None
+
+
+def _unsafe_in_group(server: Server) -> str | None:
+    tables = server.facts.tables.without_key if server.facts.tables else ()
+    without_key = f"tables without a primary key: {', '.join(tables)}" if tables else None
+    return "; ".join(filter(None, (_not_innodb(server), without_key))) or None
+
+
+@ROWS.row(
+    "innodb-tables",
+    WARN,
+    "data",
+    engine=Engine.SEMI_SYNC,
+    violated_if="a table uses another engine, such as MyISAM or MyRocks",
+    why="a crash can damage them, and CLONE does not copy their rows",
+    fix="ALTER TABLE ... ENGINE=InnoDB",
+)
+def _innodb_tables(server: Server, _: Others) -> str | None:
+    return _not_innodb(server)
+
+
+@ROWS.row(
+    "tables-for-group",
+    REFUSE,
+    "data",
+    engine=Engine.GROUP,
+    violated_if="a server that is not in a group yet has a table without InnoDB or without a primary key",
+    why="a MySQL group refuses to write to them",
+    fix="ALTER TABLE ... ENGINE=InnoDB, or ADD PRIMARY KEY ...",
+)
+def _tables_for_group(server: Server, _: Others) -> str | None:
+    return _unsafe_in_group(server) if _would_break_writes(server) else None
+
+
+@ROWS.row(
+    "tables-in-group",
+    WARN,
+    "data",
+    engine=Engine.GROUP,
+    violated_if="a member of a group has such a table",
+    why="a MySQL group refuses to write to them",
+    fix="ALTER TABLE ... ENGINE=InnoDB, or ADD PRIMARY KEY ...",
+)
+def _tables_in_group(server: Server, _: Others) -> str | None:
+    return None if _would_break_writes(server) else _unsafe_in_group(server)
+
+
+@ROWS.row(
+    "default-engine",
+    WARN,
+    "settings",
+    violated_if="`default_storage_engine` is not InnoDB",
+    why="new tables get an engine whose rows CLONE does not copy",
+    fix="set `default_storage_engine = InnoDB`",
+)
+def _default_engine(server: Server, _: Others) -> str | None:
+    engine = server.value("default_storage_engine", "InnoDB")
+    return None if engine.lower() == "innodb" else f"default_storage_engine is {engine}"
+
+
+@ROWS.row(
+    "scheduled-events",
+    WARN,
+    "data",
+    violated_if="an event is ENABLED",
+    why="replicas keep events disabled, so they stop running when the primary changes",
+    fix="run ALTER EVENT ... ENABLE on the new primary, for example in `hooks.after_promote`",
+)
+def _scheduled_events(server: Server, _: Others) -> str | None:
+    events = server.facts.enabled_events
+    return f"scheduled events: {', '.join(events)}" if events else None
+
+
+@ROWS.row(
+    "prepared-xa",
+    WARN,
+    "data",
+    violated_if="XA RECOVER lists a transaction",
+    why="a rebuild of this member waits until they end",
+    fix="if they stay, end them on the primary with XA COMMIT or XA ROLLBACK",
+)
+def _prepared_xa(server: Server, _: Others) -> str | None:
+    return f"prepared XA transactions: {count}" if (count := server.facts.prepared_xa) else None
+
+
+def _is_below(path: str, directory: str) -> bool:
+    return f"{posixpath.normpath(path)}/".startswith(f"{posixpath.normpath(directory).rstrip('/')}/")
+
+
+@ROWS.row(
+    "tablespace-directories",
+    REFUSE,
+    "data",
+    compares=True,
+    violated_if="another member has a tablespace outside its data directory, in a directory that InnoDB does not know "
+    "here",
+    why="CLONE and replication create such files at the same path",
+    fix="create the directory, add it to `innodb_directories`, and restart mysqld",
+)
+def _tablespace_directories(server: Server, others: Others) -> str | None:
+    datadir = server.value("datadir")
+    listed = (server.value("innodb_data_home_dir"), server.value("innodb_undo_directory"))
+    known = [posixpath.join(datadir, one) for one in (*listed, *server.value("innodb_directories").split(";"))]
+    for other in others.servers:
+        for directory in other.facts.outside_directories:
+            if not any(_is_below(directory, one) for one in known):
+                return f"{other.name} has tablespaces in {directory}"
+    return None
+
+
+def _encrypts(server: Server) -> bool:
+    switches = ("default_table_encryption", "innodb_redo_log_encrypt", "innodb_undo_log_encrypt")
+    return server.facts.has_encrypted_tablespaces or any(map(server.is_on, switches))
+
+
+@ROWS.row(
+    "keyring",
+    REFUSE,
+    "data",
+    compares=True,
+    violated_if="another member encrypts tablespaces, redo or undo logs, and this server has no keyring",
+    why="it can neither replicate nor copy encrypted data",
+    fix="load a keyring component or plugin, and restart mysqld",
+)
+def _keyring(server: Server, others: Others) -> str | None:
+    encrypting = [other.name for other in others.servers if _encrypts(other)]
+    if encrypting and server.facts.has_keyring is False:
+        return f"{encrypting[0]} encrypts its data, but this server has no keyring"
+    return None

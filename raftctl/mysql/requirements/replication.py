@@ -1,0 +1,265 @@
+"""Rows on replication that somebody has set up by hand: GTIDs, channels, filters, and replicas outside the cluster."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftctl.cluster.state import Engine, MemberRole
+from raftctl.mysql.requirements.row import NOT_PROMOTABLE, REFUSE, WARN, Others, Section, Server
+from raftctl.mysql.server_facts import REPLICATION_FILTERS
+
+ROWS: Final = Section("Replication")
+
+_WITHOUT_DATA: Final = frozenset({"information_schema", "performance_schema", "sys"})
+_NET_TIMEOUT_DEFAULT_SECONDS: Final = 60
+_NET_TIMEOUT_SECONDS_MAX: Final = 30
+_BINLOG_SECONDS_MIN: Final = 3600
+
+
+@ROWS.row(
+    "gtids-in-use",
+    REFUSE,
+    "settings",
+    violated_if="`gtid_mode` is not ON, and the server has tables or a replication channel",
+    why="raftctl needs GTIDs, and turning them on at once would break replicas that it cannot see",
+    fix="turn GTIDs on online. Finish each step on all servers, also on replicas outside the cluster: SET GLOBAL "
+    "enforce_gtid_consistency = WARN, and check the error log; then = ON; SET GLOBAL gtid_mode = OFF_PERMISSIVE; then "
+    "= ON_PERMISSIVE; wait until Ongoing_anonymous_transaction_count is 0 and all replicas have caught up; then = ON. "
+    "Add both settings to the option files",
+)
+def _gtids_in_use(server: Server, _: Others) -> str | None:
+    facts = server.facts
+    if server.is_on("gtid_mode") or not (facts.channels or (facts.tables and facts.tables.total)):
+        return None
+    return f"gtid_mode is {server.value('gtid_mode')} on a server that is in use"
+
+
+@ROWS.row(
+    "other-channels",
+    REFUSE,
+    "data",
+    violated_if="a named replication channel exists, even a stopped one",
+    why="a member can have only one source",
+    fix="if the channel is not needed, run RESET REPLICA ALL FOR CHANNEL ...",
+)
+def _other_channels(server: Server, _: Others) -> str | None:
+    named = [channel for channel in server.facts.channels if channel.name]
+    sources = [f"{one.source_host}:{one.source_port} on the channel {one.name!r}" for one in named]
+    return f"replicates from {', and '.join(sources)}" if named else None
+
+
+@ROWS.row(
+    "delayed-replica",
+    NOT_PROMOTABLE,
+    "data",
+    violated_if="the channel has a `SOURCE_DELAY`",
+    why="it can take over, or follow a new primary, only after that delay, and raftctl then removes the delay",
+    fix="run STOP REPLICA SQL_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0; START REPLICA. "
+    "Or keep the delayed replica outside the cluster",
+)
+def _delayed_replica(server: Server, _: Others) -> str | None:
+    delay = max((channel.delay_seconds for channel in server.facts.channels if not channel.name), default=0)
+    return f"SOURCE_DELAY is {delay} s" if delay else None
+
+
+def _filters(server: Server) -> set[str]:
+    """Return the server's filters as `option = rule`, except those that only ignore a schema without data."""
+    replicate = server.facts.replication_filters
+    if replicate is None:
+        replicate = tuple((option, rule) for option, rule in server.options.items() if option in REPLICATION_FILTERS)
+    every = (*replicate, *(server.facts.binlog_filters or ()))
+    return {
+        f"{option} = {rule}"
+        for option, rule in every
+        if "ignore" not in option or rule.replace("\\", "").partition(".")[0] not in _WITHOUT_DATA
+    }
+
+
+def _own_filters(server: Server, others: Others) -> set[str]:
+    """Return the filters that make this server's data differ from those of another data member."""
+    if server.profile.engine is Engine.GROUP:
+        return _filters(server)  # MySQL allows none in a group
+    return {
+        one
+        for other in others.servers
+        if other.role is MemberRole.DATA
+        for one in _filters(server) - _filters(other)
+        if (other.facts.binlog_filters if one.startswith("binlog") else other.facts.replication_filters) is not None
+    }
+
+
+@ROWS.row(
+    "own-filters",
+    NOT_PROMOTABLE,
+    "data",
+    compares=True,
+    violated_if="a `replicate_*` or `binlog_*_db` filter is missing on another data member. With `engine: group`, any "
+    "filter counts. Ignoring `sys`, `information_schema` or `performance_schema` does not",
+    why="members can have the same GTIDs but other rows, so a failover would lose acknowledged writes",
+    fix="remove the filter and restart mysqld. If it has dropped rows, rebuild the members that lack them",
+)
+def _unequal_filters(server: Server, others: Others) -> str | None:
+    own = _own_filters(server, others)
+    return f"it filters with {', '.join(sorted(own))}" if own else None
+
+
+@ROWS.row(
+    "common-filters",
+    WARN,
+    "data",
+    engine=Engine.SEMI_SYNC,
+    compares=True,
+    violated_if="all data members have the same filter",
+    why="what the filter drops is only on the primary, and a failover or switchover loses it",
+    fix="remove the filter on all members, unless these data may be lost",
+)
+def _common_filters(server: Server, others: Others) -> str | None:
+    common = _filters(server) - _own_filters(server, others)
+    return f"all data members filter with {', '.join(sorted(common))}" if common else None
+
+
+@ROWS.row(
+    "init-replica",
+    REFUSE,
+    "settings",
+    violated_if="`init_replica` has a statement other than SET",
+    why="it runs at each start of the applier, where a write is an errant transaction and an error stops replication",
+    fix="run SET GLOBAL init_replica = '', and remove it from the option file",
+)
+def _init_replica(server: Server, _: Others) -> str | None:
+    statements = [part.strip().upper() for part in server.value("init_replica").split(";") if part.strip()]
+    return None if all(one.startswith("SET") for one in statements) else "init_replica does more than SET"
+
+
+def _outsiders(server: Server, others: Others) -> list[str]:
+    """Return the replicas of `server` that are not members. Nothing, unless every member is known."""
+    members = {other.facts.server_uuid for other in others.servers}
+    outside = [replica for replica in server.facts.replicas if others.are_all and replica.server_uuid not in members]
+    return [f"server_id {one.server_id}" + (f" at {one.host}" if one.host else "") for one in outside]
+
+
+def _has_acknowledging_outsider(server: Server, others: Others) -> bool:
+    """MySQL does not say which replicas acknowledge, only how many."""
+    attached = {replica.server_uuid for replica in server.facts.replicas}
+    members = sum(other.facts.acknowledges for other in others.servers if other.facts.server_uuid in attached)
+    return server.facts.semi_sync_clients > members
+
+
+@ROWS.row(
+    "outside-semi-sync-replicas",
+    REFUSE,
+    "data",
+    engine=Engine.SEMI_SYNC,
+    compares=True,
+    violated_if="SHOW REPLICAS lists a server that is not a member, and more replicas acknowledge than members do",
+    why="MySQL counts its acknowledgements like a member's, so a failover can lose acknowledged writes",
+    fix="on that replica, turn `rpl_semi_sync_replica_enabled` (or `rpl_semi_sync_slave_enabled`) off, also in its "
+    "option file, and restart its I/O thread. Or make it a member",
+)
+def _outside_semi_sync(server: Server, others: Others) -> str | None:
+    outsiders = _outsiders(server, others)
+    if outsiders and _has_acknowledging_outsider(server, others):
+        return f"a replica that is not a member uses semi-sync ({' or '.join(outsiders)})"
+    return None
+
+
+@ROWS.row(
+    "outside-replicas",
+    WARN,
+    "data",
+    compares=True,
+    violated_if="SHOW REPLICAS lists a server that is not a member",
+    why="raftctl does not point it to a new primary, and it may receive transactions that a failover removes",
+    fix="keep semi-sync off there, and compare its GTIDs with the new primary's after a failover. "
+    "Or add it with `raftctl_role: async`",
+)
+def _outside_replicas(server: Server, others: Others) -> str | None:
+    outsiders = _outsiders(server, others)
+    is_refused = server.profile.engine is Engine.SEMI_SYNC and _has_acknowledging_outsider(server, others)
+    return f"replicas that are not members: {', '.join(outsiders)}" if outsiders and not is_refused else None
+
+
+@ROWS.row(
+    "binlog-encryption",
+    WARN,
+    "settings",
+    engine=Engine.SEMI_SYNC,
+    violated_if="`binlog_encryption` is ON",
+    why="raftctl cannot cut unacknowledged transactions from an encrypted binary log, so a crashed primary may need "
+    "a rebuild",
+    fix="allow for the time of a CLONE after a failover, or encrypt the file system instead",
+)
+def _binlog_encryption(server: Server, _: Others) -> str | None:
+    return "binlog_encryption is ON" if server.is_on("binlog_encryption") else None
+
+
+@ROWS.row(
+    "binlog-retention",
+    WARN,
+    "settings",
+    violated_if="binary logs expire in less than an hour",
+    why="a member that is away for longer may need a rebuild",
+    fix="raise `binlog_expire_logs_seconds`",
+)
+def _binlog_retention(server: Server, _: Others) -> str | None:
+    seconds = server.number("binlog_expire_logs_seconds")
+    is_short = 0 < seconds < _BINLOG_SECONDS_MIN and server.value("binlog_expire_logs_auto_purge") != "OFF"
+    return f"binlog_expire_logs_seconds is {seconds}" if is_short else None
+
+
+@ROWS.row(
+    "relay-log-purge",
+    WARN,
+    "settings",
+    violated_if="`relay_log_purge` is OFF, as MHA needs it",
+    why="relay logs fill the disk unless a job deletes them, and raftctl does not need applied ones",
+    fix="set `relay_log_purge = ON`, and stop MHA's purge_relay_logs job",
+)
+def _relay_log_purge(server: Server, _: Others) -> str | None:
+    return "relay_log_purge is OFF" if server.value("relay_log_purge") == "OFF" else None
+
+
+@ROWS.row(
+    "relay-log-space",
+    WARN,
+    "settings",
+    engine=Engine.SEMI_SYNC,
+    violated_if="a data member has a `relay_log_space_limit`",
+    why="a replica that is that far behind stops acknowledging, so writes may wait",
+    fix="remove `relay_log_space_limit` and restart mysqld, or watch the lag",
+)
+def _relay_log_space(server: Server, _: Others) -> str | None:
+    limit = server.number("relay_log_space_limit")
+    return f"relay_log_space_limit is {limit}" if limit and server.role is MemberRole.DATA else None
+
+
+@ROWS.row(
+    "replica-timeout",
+    WARN,
+    "settings",
+    engine=Engine.SEMI_SYNC,
+    violated_if="`replica_net_timeout` is above 30. Bootstrap replaces MySQL's default",
+    why="after a network fault, a replica can wait that long before it connects again",
+    fix="set `replica_net_timeout = 5`",
+)
+def _replica_timeout(server: Server, _: Others) -> str | None:
+    seconds = server.number("replica_net_timeout")
+    is_replaced = seconds == _NET_TIMEOUT_DEFAULT_SECONDS and not server.is_set_up
+    return f"replica_net_timeout is {seconds}" if seconds > _NET_TIMEOUT_SECONDS_MAX and not is_replaced else None
+
+
+@ROWS.row(
+    "replica-packet-size",
+    WARN,
+    "settings",
+    compares=True,
+    violated_if="`replica_max_allowed_packet` is below another member's `max_allowed_packet`",
+    why="a large row stops replication",
+    fix="remove `replica_max_allowed_packet` from the option file: its default is 1 GiB",
+)
+def _replica_packet_size(server: Server, others: Others) -> str | None:
+    limit = server.number("replica_max_allowed_packet")
+    for other in others.servers:
+        if 0 < limit < (sent := other.number("max_allowed_packet")):
+            return f"replica_max_allowed_packet is {limit}, but {other.name}'s max_allowed_packet is {sent}"
+    return None
