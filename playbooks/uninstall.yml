@@ -1,6 +1,7 @@
 ---
-# Remove raftctl from the hosts of a cluster. What is left is plain MySQL replication: the primary stays writable, and its
-# writes no longer wait for acknowledgements. The replicas go on, also after a restart. Nothing fails over any more.
+# Remove raftctl from the hosts of a cluster. What is left is plain MySQL replication: the primary stays writable, and the
+# replicas go on, also after a restart. Nothing fails over any more. MySQL's settings get the values that they had before
+# `raftctl bootstrap`, so writes wait for acknowledgements only if they did then.
 #
 # If no server accepts writes, for example because the majority is lost, choose the one that will: -e uninstall_primary=NAME
 #
@@ -90,11 +91,27 @@
         fail_msg: "{{ inventory_hostname }} has become the primary in the meantime: run this playbook again"
         quiet: true
 
-    # A controller that was stopped a little later than the others may have made it read-only.
-    - name: Let the primary accept writes without acknowledgements
+    # A host that raftctl 1.0.0 has set up has no record of the earlier values.
+    - name: Look for MySQL's earlier settings
+      ansible.builtin.stat:
+        path: "{{ raftctl_directory }}/earlier-values.json"
+      register: earlier
+
+    - name: Give MySQL its earlier settings back
       ansible.builtin.command:
-        argv: "{{ mysql_command + ['--execute=SET GLOBAL rpl_semi_sync_source_enabled = OFF, offline_mode = OFF, read_only = OFF'] }}"
+        argv: "{{ give_back + (['--primary'] if is_primary else []) }}"
+        removes: "{{ raftctl_directory }}/controller.yaml"
+      vars:
+        give_back: [/opt/raftctl/raftctl, controller, give-back, --config, "{{ raftctl_directory }}/controller.yaml"]
+      when: earlier.stat.exists
+
+    # A controller that was stopped a little later than the others may have made it read-only.
+    - name: Let the primary accept writes
+      ansible.builtin.command:
+        argv: "{{ mysql_command + ['--execute=SET GLOBAL ' + semi_sync + 'offline_mode = OFF, read_only = OFF'] }}"
         stdin: "{{ mysql_login }}"
+      vars:  # a primary that you had to name may have no replica left
+        semi_sync: "{{ '' if earlier.stat.exists and not named else 'rpl_semi_sync_source_enabled = OFF, ' }}"
       no_log: "{{ 'password' in mysql_login }}"
       changed_when: stopped is changed
       when: is_primary and (stopped is changed or inventory_hostname == chosen)
@@ -125,7 +142,7 @@
       register: deleted
       changed_when: deleted.stdout is match('/')
 
-    # MySQL still needs the other settings, such as server_id and the names of its logs.
+    # For a host without that record. MySQL still needs the other settings, such as server_id and the names of its logs.
     - name: Let MySQL replicate or accept writes again after a restart without raftctl
       ansible.builtin.replace:
         path: "{{ mysql_option_file }}"

@@ -11,7 +11,7 @@ from raftctl import __version__
 class RaftctlError(Exception):
     """An error to show to the user.
 
-    `str(error)` says what failed and why, `hint` what to do."""
+    `str(error)` says what failed and why, `hint` what to do. Notes (`add_note`) say what state things are in."""
 
     exit_code = 1
 

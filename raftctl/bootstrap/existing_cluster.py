@@ -125,6 +125,12 @@ def check_configured(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
     raise RefusedError(what, reason="not-set-up", hint=hint)
 
 
+def is_formed(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> bool:
+    """Whether a cluster was initialized on these hosts, even if no controller answers now. Raises HostError."""
+    members = [found for found in facts.values() if found.has_log and not found.is_new]
+    return any(found.config is None or _has_worked(cluster.host(found.name)) for found in members)
+
+
 def _has_worked(host: InventoryHost) -> bool:
     """Whether the host's Raft log is from an initialized cluster. Raises HostError."""
     state: ClusterState = from_json(run_on_host(host, "log-state"), ClusterState)

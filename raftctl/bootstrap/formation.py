@@ -10,7 +10,7 @@ import msgspec
 
 from raftctl.bootstrap.existing_group import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
-from raftctl.client.mysql_login import CALL_SECONDS, log_in
+from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.client.waiting import poll
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
@@ -18,9 +18,12 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
 from raftctl.cluster.status import build_status
 from raftctl.cluster.status_model import ClusterStatus, IssueCode
+from raftctl.controller.mysqld.executor import accounts_mark
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
-from raftctl.inventory.model import ClusterInventory, data_names
+from raftctl.hosts.reach import reach
+from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.member_files.config import Secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import variables
 from raftctl.mysql.accounts import keep_accounts, remote_users
 from raftctl.mysql.client import Connection, Endpoint
@@ -66,15 +69,18 @@ def forget_installation(endpoint: Endpoint) -> None:
         reset_binary_logs(conn, timeout=_READ_ONLY_SECONDS)
 
 
-def create_replication_accounts(endpoint: Endpoint, cluster: ClusterInventory, secrets: Secrets) -> None:
-    """Create the accounts with which other members copy the first primary's data.
+def create_replication_accounts(host: InventoryHost, cluster: ClusterInventory, secrets: Secrets) -> None:
+    """Create the accounts with which other members replicate from this host. Raises RaftctlError.
 
-    The primary's controller maintains them later, but not before the cluster is initialized. Raises MySQLError."""
+    Its controller maintains them once the cluster is initialized. If it starts after this call, it does not create them
+    again, which would keep the first primary read-only for longer."""
     users = remote_users({host.name: "" for host in cluster.hosts if host.has_mysql})
-    with log_in(endpoint) as conn:
+    with log_in(own_endpoint(host, secrets)) as conn:
         passwords = {user: secrets.password(user, uid) for user, uid in users.items()}
         privileges = profile_for(cluster.engine).replication_privileges
         keep_accounts(conn, passwords, privileges=privileges, timeout=CALL_SECONDS)
+        name, content = accounts_mark(variables.read(conn, "server_uuid"), passwords)
+    reach(host).write_file(f"{HostLayout(host.directory).state}/{name}", content, mode=0o600)
 
 
 def accept_writes(endpoint: Endpoint) -> None:
@@ -88,31 +94,28 @@ def accept_writes(endpoint: Endpoint) -> None:
 
 
 def initialize(
-    api: ApiClient, cluster: ClusterInventory, *, primary: str, endpoint: Endpoint, by: str, timeout: float
+    api: ApiClient,
+    cluster: ClusterInventory,
+    *,
+    primary: str,
+    endpoint: Endpoint,
+    by: str,
+    timeout: float,
+    while_read_only: Callable[[], None] = lambda: None,
 ) -> None:
     """Commit the first Raft log entry, which names the primary and its GTIDs.
 
     Makes the primary read-only first. Its controller makes it writable again later. `endpoint` says how to connect to
-    the primary. Raises NoQuorumError or RefusedError. After RefusedError, the read-only settings are as before."""
+    the primary. Raises RaftctlError; the server may then be read-only, and the entry may be committed."""
     with log_in(endpoint) as conn:
-        was_writable = not variables.read(conn, "super_read_only")
-        was_open = not variables.read(conn, "read_only")
-        try:
-            # Stop writes first. A failover could lose a write that is not in the entry: no replica acknowledges it yet.
-            _refuse_writes(conn, primary, timeout=timeout)
-            command = _first_entry(cluster, conn, primary=primary, by=by)
-            api.post(cluster.members(), "/v1/commands/init", command, timeout)
-        except RefusedError:
-            # The entry is certainly not committed, so no controller will make the server writable: do it here.
-            # After any other error, the entry may be committed, so the server must stay read-only.
-            if was_writable:
-                allow_writes(conn, only_admins=True)
-            if was_open:
-                allow_writes(conn)
-            raise
+        # Stop writes first. A failover could lose a write that is not in the entry: no replica acknowledges it yet.
+        refuse_writes(conn, primary, timeout=timeout)
+        while_read_only()
+        command = _first_entry(cluster, conn, primary=primary, by=by)
+        api.post(cluster.members(), "/v1/commands/init", command, timeout)
 
 
-def _refuse_writes(conn: Connection, name: str, *, timeout: float) -> None:
+def refuse_writes(conn: Connection, name: str, *, timeout: float) -> None:
     """Make the server read-only as soon as no statement is writing.
 
     Each attempt blocks new writes for up to a second. Writes continue between attempts. Raises RefusedError after

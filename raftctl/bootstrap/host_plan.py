@@ -9,18 +9,16 @@ from collections.abc import Mapping
 import msgspec
 
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.preflight import differing, in_use, is_to_be_configured
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, is_current, issue_node
 from raftctl.bootstrap.credentials.files import Credentials
-from raftctl.bootstrap.install.mysqld_options import option_file, server_id
 from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
+from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.cluster.state import Member, Settings
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 from raftctl.member_files import config as c
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import ADMIN_USER
-from raftctl.mysql.profile import profile_for
 
 
 class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,20 +30,17 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[HostFile, ...]  # the configuration file is last: in a sandbox, the controller starts once it exists
     start: bool  # start the controller
     restart: bool  # restart the running controller
-    reopen: bool = False  # applications write to this mysqld: make it writable again after its restart
-    server_id: int | None = None  # server_id to set at run time; None if it does not change, or a restart sets it
+    server: ServerPlan | None = None
 
     @property
     def changes(self) -> list[str]:
         """The planned changes as text, one line for each kind."""
         lines = self.system.changes
         names = [file.path.removeprefix(f"{self.host.directory}/") for file in self.files]
-        if self.reopen:
-            lines.append("mysqld made writable again after its restart")
-        if self.server_id is not None:
-            lines.append(f"server_id set to {self.server_id}, without a restart")
         if self.admin_account:
             lines.append(f"MySQL account created: {ADMIN_USER}")
+        if self.server is not None:
+            lines += self.server.lines
         if names:
             lines.append(f"files written to {self.host.directory}: {', '.join(names)}")
         if self.start or self.restart:
@@ -63,6 +58,7 @@ def plan_host(
     members: Mapping[str, Member] | None = None,
     joins: bool = False,
     settings: Settings | None = None,
+    server: ServerPlan | None = None,
 ) -> HostPlan:
     """Plan what to change on the host. Changes nothing. Raises HostError.
 
@@ -77,34 +73,15 @@ def plan_host(
         joins=found.config.joins if found.config else joins,
     )
     files = missing_files(reach(host), _files(config, host, credentials, now=now))
-    mysql, options, restart_mysqld, new_id = found.mysql, None, False, None
-    if mysql is not None and found.platform is not None:
-        cluster_id, variables = credentials.secrets.cluster_id, mysql.variables
-        profile = profile_for(cluster.engine)
-        options = option_file(
-            host,
-            cluster_id,
-            version=mysql.version,
-            variables=variables,
-            addresses=found.addresses,
-            engine_options=profile.options,
-        )
-        if is_to_be_configured(found) and mysql.group is None:
-            wanted_id = server_id(cluster_id, host.name)
-            has_other_id = variables.get("server_id") != str(wanted_id)
-            # do not restart a server in use only for its server_id, which can change at run time
-            restart_mysqld = bool(differing(host, mysql, profile)) or (has_other_id and not in_use(mysql))
-            new_id = wanted_id if has_other_id and not restart_mysqld else None
-    system = plan_system(host, reach(host), found.platform, options=options, restart_mysqld=restart_mysqld)
+    system = plan_system(host, reach(host), found.platform)
     return HostPlan(
         host=host,
         system=system,
-        admin_account=mysql is not None and not mysql.own_account,
+        admin_account=found.mysql is not None and not found.mysql.own_account,
         files=files,
         start=not found.controller_active,
         restart=found.controller_active and bool(files or system.replaces_controller or found.restart_pending),
-        reopen=restart_mysqld and mysql is not None and in_use(mysql),
-        server_id=new_id,
+        server=server,
     )
 
 

@@ -36,6 +36,7 @@ class FirstPrimary(msgspec.Struct, frozen=True):
     why: str
     seeds: tuple[str, ...] = ()
     resets: tuple[str, ...] = ()
+    has_data: bool = True
     group: ExistingGroup | None = None  # the running MySQL group, if this server is already its primary
 
 
@@ -63,6 +64,7 @@ def choose_primary(
         return FirstPrimary(group.primary, f"it is the primary of the group {group.name}", group=group)
     _check_sources(hosts, servers)
     _check_tables(servers)
+    _check_errant(servers)
     if in_group:
         servers = {
             name: msgspec.structs.replace(server, gtid_executed=server.gtid_executed | server.group_received)
@@ -79,10 +81,18 @@ def choose_primary(
     if not complete:
         raise _refused(PrimaryRefusal.DIVERGED, _divergence(data, servers), _DIVERGED_HINT)
     if not servers[complete[0].name].gtid_executed:
-        chosen = min(complete, key=_rank)
-        return FirstPrimary(chosen.name, "no member has any data", resets=with_history)
+        # Accounts and schemas from before the GTIDs are data, too.
+        used = [host for host in hosts if host.name in servers and not servers[host.name].unused]
+        if len(used) == 1 < len(servers) and used[0] in data:
+            others = tuple(name for name in servers if name != used[0].name)
+            return FirstPrimary(used[0].name, "the only member with accounts or schemas", seeds=others)
+        chosen = min([host for host in complete if not servers[host.name].channels] or complete, key=_rank)
+        return FirstPrimary(chosen.name, "no member has any data", resets=with_history, has_data=False)
     chosen, why = _choose_complete(complete, data, servers)
     _check_writable_source(chosen.name, servers)
+    uuid = servers[chosen.name].server_uuid
+    if any(channel.source_uuid == uuid for server in servers.values() for channel in server.channels):
+        why = "it is the source of the replication"
     seeds = _seeds(hosts, servers, chosen)
     if seeds:
         _check_engines(chosen.name, servers[chosen.name])
@@ -108,14 +118,29 @@ def _rank(host: InventoryHost) -> tuple[int, str]:
 def _check_sources(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerFacts]) -> None:
     """Refuse if a server replicates from a non-member: the cluster would miss its writes."""
     members = {(host.address, host.mysql_port) for host in hosts} | {(host.ssh.host, host.mysql_port) for host in hosts}
+    uuids = {server.server_uuid for server in servers.values()}  # a replica may know its source under any name
     for name, server in servers.items():
         for channel in server.channels:
-            if (channel.source_host, channel.source_port) not in members:
+            if (channel.source_host, channel.source_port) not in members and channel.source_uuid not in uuids:
                 raise _refused(
                     PrimaryRefusal.FOREIGN_SOURCE,
                     f"{name} replicates from {channel.source_host}:{channel.source_port}, which is not a member",
-                    "add that server to the inventory with the same address, or run RESET REPLICA ALL if it is gone",
+                    "add that server to the inventory, or run RESET REPLICA ALL if it is gone",
                 )
+
+
+def _check_errant(servers: Mapping[str, ServerFacts]) -> None:
+    """Refuse a replica of a working primary that has transactions of its own."""
+    sources = {server.server_uuid: name for name, server in servers.items() if _accepts_writes(server)}
+    for name, server in servers.items():
+        source = next((sources[one.source_uuid] for one in server.channels if one.source_uuid in sources), "")
+        if source and not servers[source].channels and (errant := server.gtid_executed - servers[source].gtid_executed):
+            raise _refused(
+                PrimaryRefusal.DIVERGED,
+                f"{name} has errant transactions, which its source {source} lacks: {errant}",
+                f"if they changed no data, commit empty transactions with these GTIDs on {source}. "
+                f"Otherwise empty {name}, and bootstrap copies the data",
+            )
 
 
 def _check_tables(servers: Mapping[str, ServerFacts]) -> None:
@@ -139,6 +164,7 @@ def _choose_complete(
         has_only_data = sum(bool(servers[host.name].gtid_executed) for host in data) == 1
         return complete[0], "the only member with data" if has_only_data else "it has all transactions of the others"
     writable = [host for host in complete if _accepts_writes(servers[host.name])]
+    writable = [host for host in writable if not servers[host.name].channels] or writable  # a replica without read_only
     if len(writable) > 1:
         names = " and ".join(host.name for host in writable)
         raise _refused(

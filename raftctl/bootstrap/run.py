@@ -1,6 +1,6 @@
 """`raftctl bootstrap`: check all hosts and do what is missing.
 
-Bootstrap can be interrupted at any point and run again: each step first checks whether it is already done.
+Bootstrap can be killed at any point and run again: each step first checks whether it is already done.
 In a new cluster, bootstrap replaces a member's data only if that member needs a CLONE of the primary."""
 
 from __future__ import annotations
@@ -14,9 +14,12 @@ import msgspec
 
 from raftctl import __version__
 from raftctl.bootstrap import formation, renewal
-from raftctl.bootstrap.checks.finding import Finding, Severity, failures, warning
+from raftctl.bootstrap.adoption import Adoption
+from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
+from raftctl.bootstrap.checks.reachability import check_reachability
+from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
     check_configured,
@@ -24,33 +27,37 @@ from raftctl.bootstrap.existing_cluster import (
     check_passwords,
     configured_members,
     ineffective_settings,
+    is_formed,
     newest_state,
     refuse_later_cluster,
     with_uids,
 )
-from raftctl.bootstrap.existing_group import ExistingGroup
 from raftctl.bootstrap.host_plan import HostPlan, plan_host
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
 from raftctl.bootstrap.rolling import change_in_turn
-from raftctl.bootstrap.seed import RESTART_SECONDS_MAX, seed
-from raftctl.bootstrap.set_up import PreflightError, remove_old_controller, set_up
+from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
+from raftctl.bootstrap.server_change import ServerChange
+from raftctl.bootstrap.server_plan import ServerPlan
+from raftctl.bootstrap.set_up import PreflightError, install, remove_old_controller, start
 from raftctl.client import waiting
-from raftctl.client.api import ApiClient
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
+from raftctl.cluster.status_model import ClusterStatus
+from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
-from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.group import GroupAccount, take_over
+from raftctl.member_files.config import Secrets
+from raftctl.mysql.server_config import When
 from raftctl.mysql.variables import gtid_executed
 
 TIMEOUT_SECONDS = 120.0
 MYSQLD_START_SECONDS = 20.0
 _POLL_SECONDS = 0.5
+_ACKS = "rpl_semi_sync_source_wait_for_replica_count"
 _CERTIFICATE_SECONDS = 15.0  # for a running controller to use a new certificate
 
 
@@ -88,12 +95,65 @@ def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> li
     invalid."""
     credentials, new = own_files.prepare(cluster.credentials, cluster.name, now=dt.datetime.now(dt.UTC))
     facts = gather_all(cluster, credentials.secrets, admin_secret(cluster.admin), timeout=timeout)
-    findings = check_cluster(cluster, facts, credentials.secrets)
+    try:
+        has_cluster = is_formed(cluster, facts)
+    except HostError:
+        has_cluster = True
+    findings = check_cluster(cluster, facts, credentials.secrets, repairs=not has_cluster)
+    if not failures(findings):
+        findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
     old = [name for name in new if (cluster.credentials / name).exists() and name.endswith(".crt")]
     if old:
         what = f"{', '.join(old)} in {cluster.credentials}: expired, or valid for less than a year"
         findings.append(warning(cluster.name, "certificate", what, "run `raftctl bootstrap`"))
     return findings
+
+
+def _examine_plan(
+    cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets, *, has_cluster: bool
+) -> list[Finding]:
+    """Plan as bootstrap does, and return what it would refuse or warn of."""
+    if has_cluster:
+        primary = writable_server(facts)
+        return plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True)[1]
+    try:
+        require_odd_number(cluster)
+        first = _choose(cluster, facts, secrets)
+    except (RefusedError, UsageError) as error:
+        return [failure(cluster.name, "primary", str(error), error.hint)]
+    return [
+        passed(cluster.name, "primary", f"{first.name}: {first.why}"),
+        *_plan_new(cluster, facts, secrets, first)[1],
+    ]
+
+
+def _choose(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets) -> FirstPrimary:
+    servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
+
+    def executed(name: str) -> GTIDSet:
+        host = cluster.host(name)
+        admin = admin_endpoint(host, cluster.admin, admin_secret(cluster.admin))
+        with log_in(own_endpoint(host, secrets) if servers[name].own_account else admin) as conn:
+            return gtid_executed(conn)
+
+    return choose_primary(cluster.hosts, read_sources_last(servers, executed), in_group=cluster.engine is Engine.GROUP)
+
+
+def _is_in_use(facts: Mapping[str, HostFacts], first: FirstPrimary) -> bool:
+    mysql = facts[first.name].mysql
+    return mysql is not None and not mysql.unused and first.has_data
+
+
+def _plan_new(
+    cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets, first: FirstPrimary
+) -> tuple[dict[str, ServerPlan], list[Finding]]:
+    primary = first.name if _is_in_use(facts, first) else ""
+    plans, findings = plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=False)
+    for name, found in facts.items():
+        if found.state is not None and found.state.applier_error and name not in (first.name, *first.seeds):
+            what = f"its replication has stopped: {found.state.applier_error}"
+            findings.append(failure(name, "data", what, "repair it, or empty this server so that it gets a copy"))
+    return plans, findings + check_reachability(cluster, facts)
 
 
 class _Bootstrap:
@@ -119,11 +179,20 @@ class _Bootstrap:
         if self._is_blocked:
             return self._report
         state = self._existing(facts)
-        first: FirstPrimary | None = None
+        secrets, first = self._credentials.secrets, None
         if state is None:
             require_odd_number(self._cluster)
-            if self._report.dry_run or not configured_members(facts.values()):
-                first = self._choose(facts)  # if no server can be the primary, refuse before any change
+        if state is None and not is_formed(self._cluster, facts):
+            first = _choose(self._cluster, facts, secrets)  # if no server can be the primary, refuse before any change
+            servers, findings = _plan_new(self._cluster, facts, secrets, first)
+        else:
+            primary = writable_server(facts)
+            servers, findings = plan_servers(
+                self._cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True
+            )
+        if failures(findings):
+            raise PreflightError(findings)
+        self._report.warnings += [finding for finding in findings if finding.severity is Severity.WARN]
         members = with_uids(self._cluster.members(), self._known)
         new = [found for found in facts.values() if found.is_new]
         for found in new:
@@ -138,28 +207,44 @@ class _Bootstrap:
                 now=self._now,
                 members=members,
                 settings=self._settings,
+                server=servers.get(host.name),
             )
             for host in self._cluster.hosts
         ]
         if self._new_files:
             self._note([f"credentials written to {self._cluster.credentials}: {', '.join(self._new_files)}"])
-        for plan in plans:
+        for plan in sorted(plans, key=lambda plan: first is not None and plan.host.name == first.name):
             self._note(plan.changes)
+        if first is not None:
+            self._note_first(first, facts)
         if self._report.dry_run:
-            if first is not None:
-                self._note_first(first)
             self._report.primary = first.name if first else state.primary or "" if state else ""
             return self._report
-        self._set_up_hosts(plans, new={found.name for found in new})
-        api = api_of(self._cluster)
-        self._progress("waiting for the controllers to elect a leader")
-        leader = formation.wait_for_leader(api, members, timeout=self._timeout)
-        if leader.state.phase is Phase.UNINITIALIZED:
-            self._initialize(api, first or self._choose(facts))
+        if self._new_files:
+            self._progress(f"writing credentials to {self._cluster.credentials}")
+            own_files.save(self._cluster.credentials, self._new_files)
+        if first is None:
+            self._update(plans, members, new=[found.name for found in new])
+        else:
+            Adoption(
+                self._cluster,
+                plans,
+                first,
+                new=[found.name for found in new],
+                in_use=_is_in_use(facts, first),
+                secrets=secrets,
+                admin_password=self._admin_password,
+                progress=self._progress,
+                by=self._by,
+                timeout=self._timeout,
+            ).run()
         self._progress("waiting until the cluster is healthy")
-        status = formation.wait_until_healthy(api, members, timeout=self._timeout, progress=self._progress)
-        self._report.primary = status.primary or ""
+        self._report.primary = self._healthy(members).primary or ""
         return self._report
+
+    def _healthy(self, members: Mapping[str, Member]) -> ClusterStatus:
+        api = api_of(self._cluster)
+        return formation.wait_until_healthy(api, members, timeout=self._timeout, progress=self._progress)
 
     def _check_hosts(self) -> dict[str, HostFacts]:
         self._progress("checking the hosts")
@@ -211,7 +296,7 @@ class _Bootstrap:
             facts = gather_all(self._cluster, secrets, self._admin_password)
             cloning = [name for name, found in facts.items() if found.mysql is not None and found.mysql.cloning]
             silent = [name for name, found in facts.items() if found.mysql_error and not found.mysql_denied]
-            findings = check_cluster(self._cluster, facts, secrets)
+            findings = check_cluster(self._cluster, facts, secrets, repairs=True)
             failed = {finding.host for finding in failures(findings)} & facts.keys() - {*silent}
             if cloning:
                 self._progress(f"waiting for the copy of data to {', '.join(cloning)}")
@@ -248,76 +333,49 @@ class _Bootstrap:
             ]
         return state
 
-    def _choose(self, facts: Mapping[str, HostFacts]) -> FirstPrimary:
-        servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
-        servers = read_sources_last(servers, lambda name: self._executed(name, own=servers[name].own_account))
-        return choose_primary(self._cluster.hosts, servers, in_group=self._cluster.engine is Engine.GROUP)
+    def _update(self, plans: list[HostPlan], members: Mapping[str, Member], *, new: Collection[str]) -> None:
+        """Bring the hosts of an existing cluster up to date."""
+        cluster, secrets, api = self._cluster, self._credentials.secrets, api_of(self._cluster)
 
-    def _executed(self, name: str, *, own: bool) -> GTIDSet:
-        """Return a server's GTIDs. `own`: log in with raftctl's account, not the DBA's."""
-        host = self._cluster.host(name)
-        admin = admin_endpoint(host, self._cluster.admin, self._admin_password)
-        with log_in(own_endpoint(host, self._credentials.secrets) if own else admin) as conn:
-            return gtid_executed(conn)
-
-    def _set_up_hosts(self, plans: list[HostPlan], *, new: Collection[str]) -> None:
-        if self._new_files:
-            self._progress(f"writing credentials to {self._cluster.credentials}")
-            own_files.save(self._cluster.credentials, self._new_files)
-        secrets, admin_password = self._credentials.secrets, self._admin_password
+        def server_of(plan: HostPlan) -> ServerChange | None:
+            if plan.server is None:
+                return None
+            needs_dba = plan.server.plugins != plan.server.server.state.plugins
+            admin = admin_endpoint(plan.host, cluster.admin, self._admin_password)
+            return ServerChange(plan.server, admin if needs_dba else own_endpoint(plan.host, secrets), self._progress)
 
         def work(plan: HostPlan) -> None:
             if plan.host.name in new:
                 remove_old_controller(plan.host, runs=False)
-            set_up(plan, self._cluster, secrets, admin_password, progress=self._progress)
+            install(plan, cluster, secrets, self._admin_password, progress=self._progress)
+            if server := server_of(plan):
+                server.configure(is_idle=True)  # the controllers do not use the old semi-sync plugins
+            start(plan, progress=self._progress)
 
         waiting.on_all(work, [plan for plan in plans if plan.changes and not plan.restart])
         running = [plan for plan in plans if plan.restart]
-        api, members = api_of(self._cluster), self._cluster.members()
-        change_in_turn(api, members, running, set_up=work, progress=self._progress, timeout=self._timeout)
+        change_in_turn(api, cluster.members(), running, set_up=work, progress=self._progress, timeout=self._timeout)
+        self._progress("waiting for the controllers to elect a leader")
+        if formation.wait_for_leader(api, members, timeout=self._timeout).state.phase is Phase.UNINITIALIZED:
+            raise RaftctlError("an earlier bootstrap did not initialize the cluster", hint="run the same command again")
+        for plan in plans:
+            if (server := server_of(plan)) and server.plan.restart:
+                if all(change.when is not When.RESTART for change in server.plan.changes):  # else it cannot be healthy
+                    self._healthy(members)
+                server.restart(is_managed=True)
+                waiting.wait_for_member(api, plan.host.member, timeout=self._timeout, problem=_restart_pending)
 
-    def _initialize(self, api: ApiClient, first: FirstPrimary) -> None:
-        primary, secrets = self._cluster.host(first.name), self._credentials.secrets
-        self._note_first(first)
-        if first.group is not None:
-            self._adopt(api, first.group)
-            return
-        for name in first.resets:
-            formation.forget_installation(own_endpoint(self._cluster.host(name), secrets))
-        if first.seeds:
-            formation.create_replication_accounts(own_endpoint(primary, secrets), self._cluster, secrets)
-            formation.accept_writes(own_endpoint(primary, secrets))
-        for name in first.seeds:  # one by one, because a donor can serve only one CLONE at a time
-            self._progress(f"copying {primary.name}'s data to {name}")
-            seed(self._cluster.host(name), donor=primary, secrets=secrets, progress=self._progress)
-        self._progress(f"initializing the cluster with {primary.name} as primary")
-        formation.initialize(
-            api,
-            self._cluster,
-            primary=primary.name,
-            endpoint=own_endpoint(primary, secrets),
-            by=self._by,
-            timeout=self._timeout,
-        )
-
-    def _adopt(self, api: ApiClient, group: ExistingGroup) -> None:
-        """Let the controllers take over a running MySQL group."""
-        secrets = self._credentials.secrets
-        members = [self._cluster.host(name) for name in group.members]
-        for host in members:  # all accounts must exist on every member before any member switches to its own account
-            formation.create_replication_accounts(own_endpoint(host, secrets), self._cluster, secrets)
-        for host in members:
-            self._progress(f"{host.name}: preparing Group Replication to be managed by raftctl")
-            account = GroupAccount(replication_user(host.name), secrets.password(replication_user(host.name)))
-            with log_in(admin_endpoint(host, self._cluster.admin, self._admin_password)) as conn:
-                take_over(conn, account, is_xcom=bool(group.xcom_addresses))
-        self._progress(f"initializing the cluster with the group {group.name}")
-        primary = own_endpoint(self._cluster.host(group.primary), secrets)
-        formation.adopt(api, self._cluster, group, endpoint=primary, by=self._by, timeout=self._timeout)
-
-    def _note_first(self, first: FirstPrimary) -> None:
+    def _note_first(self, first: FirstPrimary, facts: Mapping[str, HostFacts]) -> None:
         self._note(f"{name}: GTIDs from its installation deleted" for name in first.resets)
         self._note(f"{name}: data replaced by a copy of {first.name}'s" for name in first.seeds)
+        state, acks = (
+            facts[first.name].state,
+            durability.required_acks(self._cluster.settings, data_names(self._cluster.hosts)),
+        )
+        if _is_in_use(facts, first) and first.group is None and state is not None:
+            self._note([f"{first.name}: read-only for a moment; then the replicas use raftctl's account and TLS"])
+            waits = state.variables[_ACKS] if state.is_on("rpl_semi_sync_source_enabled") else "0"
+            self._note([f"{first.name}: {_ACKS}: {waits} -> {acks}"] if waits != str(acks) else [])
         self._note([f"cluster initialized with {first.name} as primary: {first.why}"])
         if self._cluster.engine is not Engine.GROUP:
             settings = self._cluster.settings
@@ -326,3 +384,8 @@ class _Bootstrap:
 
     def _note(self, lines: Iterable[str]) -> None:
         self._report.changed += lines
+
+
+def _restart_pending(facts: MemberFacts) -> str:
+    seen = facts.report.observation
+    return "" if seen is not None and not seen.restart_pending else "its controller has not seen the restart"

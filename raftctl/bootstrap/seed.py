@@ -1,8 +1,9 @@
-"""Copy the primary's data to a member that lacks it, with CLONE."""
+"""Make a server a replica of the first primary: prove its login, copy the data with CLONE, let it catch up."""
 
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -10,33 +11,95 @@ from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.client.waiting import poll
 from raftctl.cluster.codec import to_json
-from raftctl.errors import MySQLError, RaftctlError
+from raftctl.cluster.observation import ReceiverState
+from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.reach import services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.config import Secrets
+from raftctl.mysql import replication
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.certificates import read_certificate
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.clone import AfterClone, CloneProgress, clone_from, clone_progress
+from raftctl.mysql.observe import observe
 from raftctl.mysql.replication import Source, stop_replica
+from raftctl.mysql.variables import gtid_executed
 
 CLONE_SECONDS_MAX: Final = 24 * 3600.0  # enough for 500 GB at 6 MB/s
 RESTART_SECONDS_MAX: Final = 600.0  # mysqld opens the copied tablespaces and recovers
 _PROGRESS_SECONDS: Final = 2.0
+_LAG_SECONDS_MAX: Final = 0.5  # writes pause for as long as the replicas lag when the controllers take over
+
+
+def prove_login(host: InventoryHost, *, source: InventoryHost, secrets: Secrets) -> None:
+    """Log in from the host to `source`'s mysqld, as its replication will. Raises RaftctlError."""
+    certificate = read_certificate(own_endpoint(source, secrets), None, timeout=CALL_SECONDS)
+    try:
+        run_on_host(host, "try-login", source.name, data=to_json(certificate))
+    except HostError as error:
+        what = f"{host.name} could not replicate from {source.name}: {str(error).removeprefix(f'{host.name}: ')}"
+        hint = f"check the firewall, and bind_address and the error log of {source.name}'s mysqld"
+        raise RefusedError(what, reason="no-login", hint=hint) from None
+
+
+def attach(host: InventoryHost, *, source: InventoryHost, secrets: Secrets) -> None:
+    """Start replication from `source`, without acknowledgements. Raises RaftctlError."""
+    with log_in(own_endpoint(host, secrets)) as conn:
+        if left := replication.unapplied(conn):
+            replication.start_applier(conn, timeout=CALL_SECONDS)
+            replication.wait_applied(conn, left, timeout=RESTART_SECONDS_MAX)
+        replication.point_to(conn, _source(host, source, secrets), timeout=CALL_SECONDS)
+        replication.start_receiver(conn, timeout=CALL_SECONDS)
+        replication.start_applier(conn, timeout=CALL_SECONDS)
+
+
+def catch_up(
+    name: str, replica: Connection, source: Connection, *, timeout: float, progress: Callable[[str], None]
+) -> None:
+    """Wait until the replica is connected, and less than half a second behind.
+
+    Raises RefusedError if its replication stops, or if it gets no closer for `timeout` seconds."""
+    smallest, deadline, said = float("inf"), time.monotonic() + timeout, time.monotonic()
+    while True:
+        target = gtid_executed(source)
+        is_close = replication.wait_applied(replica, target, timeout=_LAG_SECONDS_MAX)
+        seen = observe(replica)
+        channel, gap = seen.channel, (target - seen.gtid_executed).count()
+        if channel is None or channel.receiver is ReceiverState.OFF or not channel.applier_running:
+            why = (channel and (channel.applier_error or channel.receiver_error)) or "no error is recorded"
+            hint = f"see SHOW REPLICA STATUS on {name}"
+            raise RefusedError(f"{name}: replication has stopped: {why}", reason="not-replicating", hint=hint)
+        if is_close and channel.receiver is ReceiverState.ON:
+            return
+        what = channel.receiver_error or f"it is {gap} transactions behind"
+        if gap < smallest:
+            smallest, deadline = gap, time.monotonic() + timeout
+        elif time.monotonic() >= deadline:
+            hint = "commits would wait for it. Run the same command again when there are fewer writes"
+            raise RefusedError(f"{name} does not catch up: {what}", reason="lagging", hint=hint)
+        if time.monotonic() - said >= _PROGRESS_SECONDS:
+            said = time.monotonic()
+            progress(f"waiting: {name}: {what}")
+        time.sleep(0.02)
+
+
+def _source(host: InventoryHost, source: InventoryHost, secrets: Secrets) -> Source:
+    """Return how the host logs in to `source`, and make its mysqld trust that server's certificate."""
+    user = replication_user(host.name)
+    certificate = read_certificate(own_endpoint(source, secrets), None, timeout=CALL_SECONDS)
+    return Source(
+        host=source.address,
+        port=source.mysql_port,
+        user=user,
+        password=secrets.password(user),
+        authority=run_on_host(host, "trust", source.name, data=to_json(certificate)).decode().strip(),
+    )
 
 
 def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progress: Callable[[str], None]) -> None:
     """Replace the host's data with a copy of `donor`'s. Raises RaftctlError."""
-    endpoint, user = own_endpoint(host, secrets), replication_user(host.name)
-    certificate = read_certificate(own_endpoint(donor, secrets), None, timeout=CALL_SECONDS)
-    source = Source(
-        host=donor.address,
-        port=donor.mysql_port,
-        user=user,
-        password=secrets.password(user),
-        authority=run_on_host(host, "trust", donor.name, data=to_json(certificate)).decode().strip(),
-    )
+    endpoint, source = own_endpoint(host, secrets), _source(host, donor, secrets)
     done = threading.Event()
     reporter = threading.Thread(target=_report, args=(host.name, endpoint, done, progress), daemon=True)
     with log_in(endpoint) as conn:

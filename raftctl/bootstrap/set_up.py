@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, failures
-from raftctl.bootstrap.checks.preflight import wrong_configuration
 from raftctl.bootstrap.host_plan import HostPlan, write_files
 from raftctl.bootstrap.install import system
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in
@@ -18,11 +17,8 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files import clone_mark
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql import kept_settings, variables
 from raftctl.mysql.accounts import ADMIN_USER, create_admin
-from raftctl.mysql.fencing import allow_writes
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.server_facts import mysql_facts
 from raftctl.secret import Secret
 
 STOP_SECONDS: Final = 15.0
@@ -41,7 +37,7 @@ class PreflightError(RefusedError):
         self.findings = findings
 
 
-def set_up(
+def install(
     plan: HostPlan,
     cluster: ClusterInventory,
     secrets: Secrets,
@@ -49,48 +45,37 @@ def set_up(
     *,
     progress: Callable[[str], None],
 ) -> None:
-    """Carry out the plan. Can be repeated. Raises RaftctlError.
+    """Install the program and its units, and create raftctl's MySQL account. Can be repeated. Raises RaftctlError.
 
     `progress` gets a line before each step."""
 
     def step(what: str) -> None:
         progress(f"{plan.host.name}: {what}")
 
-    admin = admin_endpoint(plan.host, cluster.admin, admin_password)
-    profile = profile_for(cluster.engine)
     if plan.restart:
         reach(plan.host).write_file(HostLayout(plan.host.directory).restart_pending, b"", mode=0o600)
-    if plan.system.restart_mysqld:
-        with log_in(admin) as conn:  # RESET PERSIST for NEVER_PERSISTED: persisted values override all option files
-            kept_settings.restore(conn, (), variables.persisted(conn), timeout=CALL_SECONDS)
     system.apply(plan.host, plan.system, progress=step)
-    if plan.system.restart_mysqld:
-        with log_in(admin) as conn:
-            try:
-                facts = mysql_facts(conn, is_admin=True, own_account=False)
-            finally:
-                if plan.reopen:  # let applications write again, even if reading the facts failed
-                    allow_writes(conn)
-        # the DBA's own option files override raftctl's if mysqld reads them later
-        if findings := wrong_configuration(plan.host, facts, profile):
-            raise RefusedError(
-                f"{plan.host.name}: after its restart, mysqld does not use raftctl's settings: "
-                + ". ".join(finding.what for finding in findings),
-                reason="settings-overridden",
-                hint="remove the wrong values from your option files or run RESET PERSIST; then repeat the command",
-            )
-    if plan.server_id is not None or plan.admin_account:
-        with log_in(admin) as conn:
-            if plan.server_id is not None:
-                variables.set_server_id(conn, plan.server_id)
-            if plan.admin_account:
-                step("creating raftctl's MySQL account")
-                create_admin(conn, secrets.password(ADMIN_USER), profile.admin_privileges)
-    step("writing the controller's files")
+    if plan.admin_account:
+        step("creating raftctl's MySQL account")
+        with log_in(admin_endpoint(plan.host, cluster.admin, admin_password)) as conn:
+            create_admin(conn, secrets.password(ADMIN_USER), profile_for(cluster.engine).admin_privileges)
+
+
+def start(plan: HostPlan, *, progress: Callable[[str], None]) -> None:
+    """Write the controller's files, and start it unless it runs. Can be repeated. Raises RaftctlError."""
+    progress(f"{plan.host.name}: writing the controller's files")
     write_files(plan)
     if plan.start:
-        step("starting the controller")
+        progress(f"{plan.host.name}: starting the controller")
         start_units(plan.host)
+
+
+def uninstall(plan: HostPlan) -> None:
+    """Undo `install` and `start` on a host that belongs to no working cluster. Raises HostError."""
+    layout = HostLayout(plan.host.directory)
+    remove_old_controller(plan.host, runs=False)
+    reach(plan.host).run(["rm", "-f", layout.secrets, layout.key, layout.authority], timeout=FILES_SECONDS)
+    system.remove(plan.host, plan.system)
 
 
 def units_of(host: InventoryHost) -> tuple[Unit, ...]:

@@ -22,11 +22,11 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     """Set up a cluster on hosts that run MySQL.
 
     Checks the hosts of the inventory, shows a plan and asks for confirmation. Then it installs a controller on each
-    host, creates raftctl's MySQL accounts and starts replication. It may restart mysqld once on each host; the plan
-    says where.
+    host, creates raftctl's MySQL accounts and starts replication. The plan shows each setting that changes, and
+    each restart of mysqld.
 
-    If one server has data, it keeps its data and becomes the primary. The others get a copy. You can run the command
-    again at any time: it does only what is missing.
+    An existing primary stays the primary, and its replicas keep their data. Empty servers get a copy. If a step fails,
+    the servers are put back. You can run the command again at any time: it does only what is missing.
 
     Example: raftctl bootstrap --dry-run
     """
@@ -45,6 +45,7 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
                 show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
                 return
             if plan.changed:
+                show_findings(plan.warnings)
                 approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
         with shown() as progress:
             report = run(cluster, progress=progress, by=requester(), timeout=options.timeout or TIMEOUT_SECONDS)

@@ -96,6 +96,28 @@ def trust(config: Config, member: Annotated[str, typer.Argument(metavar="MEMBER"
     typer.echo(trust_member(config, member, from_json(sys.stdin.buffer.read(), ServerCertificate)))
 
 
+@app.command("try-login", hidden=True)
+def try_login(config: Config, member: Annotated[str, typer.Argument(metavar="MEMBER")]) -> None:
+    """Log in to a member's mysqld with this host's replication account.
+
+    Reads the member's certificate as JSON from standard input."""
+    from raftctl.cluster.codec import from_json
+    from raftctl.cluster.state import ServerCertificate
+    from raftctl.controller.mysqld.server_certificates import try_login as log_in
+
+    log_in(config, member, from_json(sys.stdin.buffer.read(), ServerCertificate))
+
+
+@app.command("give-back", hidden=True)
+def give_back(
+    config: Config, primary: Annotated[bool, typer.Option("--primary", help="This server stays the primary.")] = False
+) -> None:
+    """Give mysqld the values that it had before bootstrap. The controller must be stopped."""
+    from raftctl.bootstrap.give_back import give_back as restore
+
+    restore(config, is_primary=primary)
+
+
 @app.command("pre-stop")
 def pre_stop(
     config: Config,

@@ -139,16 +139,17 @@ def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) 
         request.plan()  # raises if the cluster refuses the member, so that the host is not checked for nothing
     try:
         newcomer = _look(request, force_rebuild)
+        changes = newcomer.plan_server(request.observations().values())
     except PreflightError as error:
         show_findings(error.findings)
         raise
     show_findings(newcomer.findings)
     request.show_copy_warnings()
     if resumes and dry_run:
-        show_plan([f"continue to set up {name} and let it join"], request.options.output)
+        show_plan([*changes, f"continue to set up {name} and let it join"], request.options.output)
         return False
     if not resumes:
-        if not request.approved(f"Add {name} to", request.plan(), dry_run=dry_run, yes=yes):
+        if not request.approved(f"Add {name} to", [*request.plan(), *changes], dry_run=dry_run, yes=yes):
             return False
         request.carry_out(lambda s: name in s.members, lambda _: True, DECISION_SECONDS)
     with shown() as progress:

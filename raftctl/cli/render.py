@@ -148,6 +148,8 @@ def fail(error: RaftctlError) -> None:
     """Print an error on stderr: what failed and why, then what to do."""
     reason = f" ({error.reason})" if isinstance(error, RefusedError) else ""
     line(_one_line(f"{error}{reason}"), "red", label="error: ", file=sys.stderr)
+    for note in getattr(error, "__notes__", ()):
+        line(_one_line(note), file=sys.stderr)
     if error.hint:
         line(_one_line(error.hint), "cyan", label="hint: ", file=sys.stderr)
 

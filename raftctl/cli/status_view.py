@@ -103,7 +103,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
         for row in status.members
         if row.mysql is not None and row.mysql.saved
     ]
-    below = [*issues, *_mixed_versions(status), *saved]
+    below = [*issues, *_mixed_versions(status), *_pending_restarts(status), *saved]
     return Group(summary, Text(_now(), "dim"), Text(""), members, *([Text(""), *below] if below else []))
 
 
@@ -116,6 +116,17 @@ def _mixed_versions(status: ClusterStatus) -> list[Text]:
     where = "; ".join(f"{version} on {', '.join(members)}" for version, members in names.items())
     text = f"mixed versions of raftctl: {where}. To finish the upgrade, run `raftctl bootstrap`"
     return [Text(text, "yellow")] if len(names) > 1 else []
+
+
+def _pending_restarts(status: ClusterStatus) -> list[Text]:
+    """Return a line for each mysqld that lacks a setting until its next start. The cluster works without it."""
+    lines = []
+    for row in status.members:
+        if row.mysql is not None and row.mysql.restart_pending:
+            when = "after your next switchover" if row.name == status.primary else "when it suits you"
+            text = f"{row.name}: restart pending for {', '.join(row.mysql.restart_pending)}. Restart mysqld {when}"
+            lines.append(Text(text, "yellow"))
+    return lines
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:

@@ -117,6 +117,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     persisted_settings: tuple[str, ...] = ()  # names of persisted settings that would be wrong after the next start
     group: GroupView | None = None  # engine `group`: this server's view of its group
     uptime_seconds: int = 0
+    restart_pending: tuple[str, ...] = ()  # settings that mysqld gets only at its next start
 
     @property
     def holds(self) -> GTIDSet:

@@ -289,7 +289,12 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
 
 
 def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObservation) -> MySQLRow:
-    row = msgspec.structs.replace(row, connections=seen.connections, connections_max=seen.connections_max or None)
+    row = msgspec.structs.replace(
+        row,
+        connections=seen.connections,
+        connections_max=seen.connections_max or None,
+        restart_pending=seen.restart_pending,
+    )
     primary = evidence.state.primary if evidence.state else ""
     if seen.group is not None and seen.group.members:
         return _group_row(evidence, name, row, seen, seen.group)

@@ -125,7 +125,8 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `disk_full`: the directory without free space, "" if none.
     `damage`: InnoDB's message about damaged data, "" if none.
     `saved`: the newest backup file, "" if none. raftctl backs up transactions before it removes them.
-    `connections`, `connections_max`: if they are equal, mysqld refuses clients (max_connections)."""
+    `connections`, `connections_max`: if they are equal, mysqld refuses clients (max_connections).
+    `restart_pending`: the settings that mysqld gets only at its next start."""
 
     address: str
     version: str | None = None
@@ -149,6 +150,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     connections: int | None = None
     connections_max: int | None = None
     group: GroupRow | None = None
+    restart_pending: tuple[str, ...] | None = None
 
 
 class MemberRow(msgspec.Struct, frozen=True):

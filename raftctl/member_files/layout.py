@@ -8,7 +8,8 @@ class HostLayout:
 
     `state` has the controller's own data, such as the write-ahead log.
     `restart_pending`: while this file exists, the controller must be restarted. Bootstrap creates it before it changes
-    files that a running controller has read."""
+    files that a running controller has read.
+    `earlier_values`: the DBA's values of the settings that bootstrap changed."""
 
     def __init__(self, directory: str) -> None:
         self.directory = directory
@@ -19,4 +20,5 @@ class HostLayout:
         self.certificate = f"{self.tls}/node.crt"
         self.key = f"{self.tls}/node.key"
         self.state = f"{directory}/state"
+        self.earlier_values = f"{directory}/earlier-values.json"
         self.restart_pending = f"{directory}/restart-pending"

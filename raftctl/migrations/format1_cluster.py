@@ -234,7 +234,7 @@ class Migration:
         if platform := self._platforms.get(host.name):
             activate = [runtime.DIRECTORY, runtime.release(platform.target), runtime.COMMAND]
             machine.run(["sh", "-c", _ACTIVATE, "sh", *activate], timeout=CALL_SECONDS)
-            plan = system.plan_system(host, machine, platform, options=None, restart_mysqld=False)
+            plan = system.plan_system(host, machine, platform)
             system.apply(host, msgspec.structs.replace(plan, target=None), progress=lambda _: None)
 
     def _log_in(self, host: InventoryHost) -> Connection:

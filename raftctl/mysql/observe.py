@@ -93,6 +93,8 @@ _SETTINGS = f"""
          'connections_max', @@GLOBAL.max_connections,
          'sync_binlog', @@GLOBAL.sync_binlog,
          'innodb_flush_log_at_trx_commit', @@GLOBAL.innodb_flush_log_at_trx_commit,
+         'admin_address', @@GLOBAL.admin_address <> '',
+         'log_replica_updates', @@GLOBAL.log_replica_updates,
          'gtid_purged', @@GLOBAL.gtid_purged,
          'gtid_executed', @@GLOBAL.gtid_executed
 """
@@ -170,6 +172,7 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
         changed_settings=changed(settings),
         persisted_settings=tuple(sorted(row["value"] for row in status_rows if row["name"] == "persisted")),
         uptime_seconds=int(channel_rows[0]["uptime_s"]),
+        restart_pending=tuple(name for name in ("admin_address", "log_replica_updates") if not settings.get(name, 1)),
     )
 
 

@@ -71,7 +71,7 @@ def option(name: str, value: str | None, path: str = "", line: int = 0) -> Optio
 
 def current_name(name: str) -> str:
     """Return a variable's name since MySQL 8.0.26: `replica` for `slave`, `source` for `master`."""
-    return name.replace("slave", "replica").replace("master_", "source_")
+    return re.sub("master_(?!info_repository|info_file)", "source_", name.replace("slave", "replica"))
 
 
 def quoted(value: str) -> str:

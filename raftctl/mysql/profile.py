@@ -52,11 +52,12 @@ _GROUP: Final = EngineProfile(
     minimum_version_has="group_replication_communication_stack",
     plugins=server_config.PLUGINS | {"group_replication": "group_replication.so"},
     options=(
-        Setting("plugin_load_add", "group_replication.so", "Group Replication"),
+        Setting("plugin_load_add", "group_replication.so", "Group Replication", outlives=True),
         Setting(
             "loose_group_replication_start_on_boot",
             "OFF",
             "after a start it joins the group only when its controller says so",
+            outlives=True,
         ),
         *server_config.info_repositories(When.RESTART),  # Group Replication does not start without them
     ),

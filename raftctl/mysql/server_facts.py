@@ -33,9 +33,10 @@ _STATUS = """('Ssl_server_not_after', 'Innodb_redo_log_enabled',
   'Rpl_semi_sync_replica_status', 'Rpl_semi_sync_slave_status')"""
 _PLUGINS = """SELECT PLUGIN_NAME AS name, PLUGIN_TYPE AS kind, PLUGIN_LIBRARY AS `library`
 FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'"""
-_CHANNELS = """SELECT CHANNEL_NAME, HOST, PORT, COALESCE(DESIRED_DELAY, 0)
+_CHANNELS = """SELECT CHANNEL_NAME, HOST, PORT, COALESCE(DESIRED_DELAY, 0), COALESCE(SOURCE_UUID, '')
 FROM performance_schema.replication_connection_configuration
 LEFT JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME)
+LEFT JOIN performance_schema.replication_connection_status USING (CHANNEL_NAME)
 WHERE LEFT(CHANNEL_NAME, 18) <> 'group_replication_'"""
 _TABLESPACES = """SELECT COALESCE(SUM(FILE_SIZE), 0) AS bytes, COALESCE(SUM(ENCRYPTION = 'Y'), 0) AS encrypted
 FROM information_schema.INNODB_TABLESPACES"""
@@ -48,6 +49,7 @@ class ReplicationChannel(msgspec.Struct, frozen=True):
     source_host: str
     source_port: int
     delay_seconds: int = 0
+    source_uuid: str = ""  # "" if it has never connected
 
 
 class Replica(msgspec.Struct, frozen=True):

@@ -9,13 +9,16 @@ from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap import host_plan
+from raftctl.bootstrap import give_back, host_plan, undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts
 from raftctl.bootstrap.checks.preflight import check_cluster, check_tables
+from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
-from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, remove_old_controller, set_up, stop_units
+from raftctl.bootstrap.server_change import ServerChange
+from raftctl.bootstrap.server_plan import ServerPlan
+from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, install, remove_old_controller, start, stop_units
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.client.waiting import poll
 from raftctl.cluster.gtid import GTIDSet
@@ -50,12 +53,30 @@ class Newcomer:
         secrets = self._credentials.secrets
         self.found: HostFacts = gather_facts(cluster, self.host, secrets, self._admin_password)
         alone = msgspec.structs.replace(cluster, hosts=(self.host,))
-        self.findings: list[Finding] = check_cluster(alone, {name: self.found}, secrets)
+        self.findings: list[Finding] = check_cluster(alone, {name: self.found}, secrets, repairs=True)
         if failures(self.findings):
             raise PreflightError(self.findings)
+        self._server: ServerPlan | None = None
+
+    def plan_server(self, others: Iterable[MySQLObservation]) -> list[str]:
+        """Plan the changes to its mysqld, and return them as text. `others`: the members. Raises PreflightError."""
+        name, own = self.host.name, self.found.mysql and self.found.mysql.server_uuid
+        plans, findings = plan_servers(
+            self._cluster,
+            {name: self.found},
+            cluster_id=self._credentials.secrets.cluster_id,
+            primary="",
+            is_formed=False,
+            taken_ids=[str(seen.server_id) for seen in others if seen.server_uuid != own],
+        )
+        if failures(findings):
+            raise PreflightError(findings)
+        self.findings += findings
+        self._server = plans.get(name)
+        return [f"{name}: {line}" for line in self._server.lines] if self._server else []
 
     def require_own_identity(self, others: Iterable[tuple[str, MySQLObservation]]) -> None:
-        """Refuse a host with the server_id or server UUID of another member.
+        """Refuse a host with the server UUID of another member.
 
         The two servers could not replicate from each other. Raises RefusedError."""
         mysql = self.found.mysql
@@ -63,12 +84,8 @@ class Newcomer:
             return
         for name, seen in others:
             if seen.server_uuid == mysql.server_uuid:
-                what, fix = "server UUID", "delete auto.cnf in its data directory and restart mysqld"
-            elif str(seen.server_id) == mysql.variables.get("server_id") and self.found.platform is None:
-                what, fix = "server_id", "set another one in its option file and restart mysqld"
-            else:
-                continue
-            raise RefusedError(f"{self.host.name} has the same {what} as {name}", reason="identity", hint=fix)
+                fix = "delete auto.cnf in its data directory and restart mysqld"
+                raise RefusedError(f"{self.host.name} has the same server UUID as {name}", reason="identity", hint=fix)
 
     def require_no_foreign_data(self, read_ours: Callable[[], GTIDSet]) -> None:
         """Refuse a host that has data which the cluster lacks. Raises RefusedError.
@@ -108,7 +125,23 @@ class Newcomer:
         if plan.restart:
             stop_units(self.host)
             plan = msgspec.structs.replace(plan, start=True, restart=False)
-        set_up(plan, self._cluster, self._credentials.secrets, self._admin_password, progress=progress)
+        install(plan, self._cluster, self._credentials.secrets, self._admin_password, progress=progress)
+        if self._server is not None and self._server.lines:
+            self._change_server(self._server, progress)
+        start(plan, progress=progress)
+
+    def _change_server(self, plan: ServerPlan, progress: Callable[[str], None]) -> None:
+        server = ServerChange(plan, admin_endpoint(self.host, self._cluster.admin, self._admin_password), progress)
+        try:
+            server.begin()
+            give_back.record(plan, None)
+            server.configure(is_idle=True)
+            if plan.restart:
+                server.restart()
+        except RaftctlError as error:
+            for line in undo.put_back((), server, (), may_be_formed=False):
+                error.add_note(line)
+            raise
 
 
 def copy_warnings(cluster: ClusterInventory, donor: str) -> list[Finding]:

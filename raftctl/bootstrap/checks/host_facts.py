@@ -11,6 +11,7 @@ import msgspec
 
 from raftctl.bootstrap.checks.measure import Measures, measure
 from raftctl.bootstrap.checks.own_address import is_loopback_only, own_addresses
+from raftctl.bootstrap.checks.startup import Startup, read_startup
 from raftctl.bootstrap.credentials.cluster_ca import days_left, without_chain
 from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.system import Platform, read_platform
@@ -24,6 +25,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets, parse_config, parse_secrets
 from raftctl.member_files.layout import HostLayout
+from raftctl.mysql.by_hand import RunState, read_state
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.errors import AccessDenied
 from raftctl.mysql.profile import profile_for
@@ -58,6 +60,9 @@ class HostFacts(msgspec.Struct, kw_only=True):
     measures_error: str = ""
     addresses: tuple[str, ...] = ()  # the host's IP addresses; only collected if mysqld listens only on loopback
     mysql: ServerFacts | None = None
+    state: RunState | None = None
+    startup: Startup | None = None
+    startup_error: str = ""
     mysql_error: str = ""
     mysql_hint: str = ""
     mysql_bound: str = ""  # bind_address in raftctl's option file; only collected if mysqld does not run
@@ -98,6 +103,11 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
         needed = profile_for(cluster.engine).admin_privileges
         own, admin = own_endpoint(host, secrets), admin_endpoint(host, cluster.admin, admin_password)
         _read_mysql(found, own=own, needed=needed, admin=admin)
+    if found.state is not None and "admin_port" in found.state.variables:  # else it is no MySQL 8 or later
+        try:
+            found.startup = read_startup(machine, host.mysql_socket, found.state.variables)
+        except HostError as error:
+            found.startup_error = _plain(error, host)
     bound = found.mysql.variables.get("bind_address", "*") if found.mysql is not None else "*"
     try:
         if found.mysql_error and found.platform is not None:
@@ -170,6 +180,7 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
             # If raftctl's account lacks a privilege, report the account as broken, so that bootstrap repairs it.
             is_able = own_conn is not None and not (is_admin and missing_privileges(own_conn, needed))
             found.mysql = mysql_facts(conn, is_admin=is_admin, own_account=is_able)
+            found.state = read_state(conn)
     except MySQLError as error:
         found.mysql_error, found.mysql_hint = str(error), error.hint
         found.mysql_denied = isinstance(error, AccessDenied)

@@ -55,19 +55,22 @@ NOT_IN_A_GROUP = (
     "sync_relay_log",
 )
 ADVISED_SETTINGS = ("replica_net_timeout",)
-FORMER_PLUGINS = frozenset({"rpl_semi_sync_master", "rpl_semi_sync_slave"})
 
 _SETTING_FIX = "correct the setting in the option file, then restart mysqld"
 _WORDS = {"1": "ON", "0": "OFF"}
 _SWITCHES = frozenset({"ON", "OFF"})
 
 
-def check_cluster(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets) -> list[Finding]:
-    """Run all checks on the hosts of a cluster and return the findings."""
+def check_cluster(
+    cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets, *, repairs: bool = False
+) -> list[Finding]:
+    """Run all checks on the hosts of a cluster and return the findings.
+
+    `repairs`: bootstrap will correct the settings of the hosts that are set up, too."""
     findings: list[Finding] = []
     profile = profile_for(cluster.engine)
     for host in cluster.hosts:
-        findings += _host(host, facts[host.name], secrets, profile)
+        findings += _host(host, facts[host.name], secrets, profile, repairs=repairs)
     findings += check_hosts({host.name: facts[host.name] for host in cluster.hosts})
     if even := even_number(len(cluster.hosts)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
@@ -77,7 +80,9 @@ def check_cluster(cluster: ClusterInventory, facts: Mapping[str, HostFacts], sec
     findings += _compatible(servers)
     if cluster.engine is Engine.GROUP:
         findings += _existing_group(cluster, facts, servers)
-    configured = {name: mysql for name, mysql in servers.items() if not is_to_be_configured(facts[name])}
+    configured = {
+        name: mysql for name, mysql in servers.items() if not is_to_be_configured(facts[name], repairs=repairs)
+    }
     findings += _unique(configured, "server_id", _SETTING_FIX)
     return findings
 
@@ -102,19 +107,14 @@ def _existing_group(
         yield warning(cluster.name, "group", what, fix)
 
 
-def is_to_be_configured(found: HostFacts) -> bool:
-    """Whether bootstrap may write mysqld's settings and restart it.
-
-    True only for a systemd host that has no controller yet."""
-    return found.platform is not None and found.config is None
+def is_to_be_configured(found: HostFacts, *, repairs: bool = False) -> bool:
+    """Whether bootstrap's plan corrects mysqld's settings, so that a wrong one is no failure."""
+    return found.startup is not None and (repairs or found.config is None)
 
 
-def wrong_configuration(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> list[Finding]:
-    """Return what is wrong with the configuration of a mysqld."""
-    return failures([*_settings(host, mysql), *_plugins(host, mysql, profile), *_network(host, mysql)])
-
-
-def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, profile: EngineProfile) -> Iterator[Finding]:
+def _host(
+    host: InventoryHost, found: HostFacts, secrets: Secrets, profile: EngineProfile, *, repairs: bool
+) -> Iterator[Finding]:
     if found.error:
         yield failure(host.name, "host", found.error, found.hint)
         return
@@ -133,8 +133,11 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, profile: Engi
         return
     yield passed(host.name, "mysql", f"answers at {host.mysql_socket}")
     yield from _version(host, found.mysql, profile)
-    if is_to_be_configured(found):
-        yield _new_settings(host, found.mysql, profile)
+    if found.startup_error:
+        yield failure(
+            host.name, "settings", f"cannot read mysqld's option files: {found.startup_error}", "run it as root"
+        )
+    if is_to_be_configured(found, repairs=repairs):
         if found.mysql.group is not None:  # a running MySQL group is adopted without restarting mysqld
             yield from _network(host, found.mysql)
         else:
@@ -148,7 +151,6 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, profile: Engi
         yield from findings
         yield from _plugins(host, found.mysql, profile)
         yield from _network(host, found.mysql)
-    yield from _former_plugins(host, found.mysql)
     yield from _login(host, found.mysql)
     yield from _data(host, found.mysql)
     if found.mysql.tables is not None:
@@ -226,35 +228,6 @@ def _version(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) ->
         yield passed(host.name, "version", f"MySQL {mysql.version}")
 
 
-def _new_settings(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> Finding:
-    """Say which settings bootstrap will change. To apply them, it restarts mysqld."""
-    wrong = differing(host, mysql, profile)
-    if not wrong:
-        return passed(host.name, "settings", "correct, no restart is needed")
-    what = f"bootstrap sets {', '.join(wrong)} and restarts mysqld"
-    if not in_use(mysql):
-        return passed(host.name, "settings", what)
-    fix = "clients lose their connections once. To avoid the restart, make these settings yourself first"
-    return warning(host.name, "settings", what, fix)
-
-
-def differing(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> list[str]:
-    """Return the settings that need a restart of mysqld, each as `name = value`.
-
-    Empty if the server already runs Group Replication: bootstrap does not restart such a server."""
-    if mysql.group is not None:
-        return []
-    wrong = _wrong_settings(_as_after_a_start(mysql))
-    found = [f"{setting.name} = {setting.value}" for setting in wrong if setting.name in REQUIRED_SETTINGS]
-    if list(_plugins(host, mysql, profile)):
-        found.append(f"plugin_load_add = '{';'.join(profile.plugins.values())}'")
-    if failures(list(_network(host, mysql))):
-        found.append("its network settings")
-    if in_use(mysql) and not mysql.variables.get("admin_address"):
-        found.append("admin_address = 127.0.0.1")
-    return found
-
-
 def in_use(mysql: ServerFacts) -> bool:
     """Whether applications seem to write to the server: it is writable and has GTIDs."""
     return mysql.variables.get("read_only", "") in ("OFF", "0") and bool(mysql.gtid_executed)
@@ -308,17 +281,6 @@ def _plugins(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) ->
     if missing:
         fix = f"set plugin_load_add = '{';'.join(required.values())}' in the option file, then restart mysqld"
         yield failure(host.name, "plugins", f"not loaded: {', '.join(missing)}", fix)
-
-
-def _former_plugins(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
-    """Refuse the old semi-sync plugins, which have names from before MySQL 8.0.26.
-
-    A server with the old plugins does not load the new plugins, and does not start with the new settings.
-    https://dev.mysql.com/doc/refman/8.0/en/replication-semisync-installation.html"""
-    if former := sorted(FORMER_PLUGINS & mysql.plugins):
-        fix = "; ".join(f"UNINSTALL PLUGIN {name}" for name in former)
-        what = f"{', '.join(former)}: the old semi-sync plugins prevent the new ones from loading"
-        yield failure(host.name, "plugins", what, f"run {fix}. Then remove rpl_semi_sync_* from the option files")
 
 
 def _port(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:

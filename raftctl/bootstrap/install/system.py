@@ -1,11 +1,10 @@
-"""Install raftctl, its systemd units and MySQL's new settings on a host.
+"""Install raftctl and its systemd units on a host.
 
 First read what exists, then plan, then apply. The simulated hosts of `raftctl sandbox` skip all of this.
 """
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -14,7 +13,6 @@ import msgspec
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.install import mysqld_options, runtime, units
 from raftctl.bootstrap.install.runtime import TargetPython
-from raftctl.errors import HostError
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach
 from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
@@ -22,7 +20,6 @@ from raftctl.inventory.model import PYTHON, InventoryHost
 from raftctl.member_files.layout import HostLayout
 
 CALL_SECONDS: Final = 10.0
-RESTART_SECONDS: Final = 300.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
 
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
 _READ_PLATFORM: Final = """import json, os, platform, shutil, subprocess, sys
@@ -68,7 +65,7 @@ class Platform(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def option_file(self) -> str:
-        """The path of raftctl's option file for mysqld."""
+        """Where raftctl's option file usually is. Only a running mysqld can tell."""
         return f"{self.option_directory}/{mysqld_options.FILE_NAME}"
 
 
@@ -88,7 +85,7 @@ class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[HostFile, ...] = ()
     reload: bool = False  # let systemd read its units again
     enable: tuple[str, ...] = ()  # units to start at boot
-    restart_mysqld: bool = False
+    is_first: bool = False  # the host has no raftctl yet
 
     @property
     def replaces_controller(self) -> bool:
@@ -106,8 +103,6 @@ class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
             lines.append("systemd units reloaded")
         if self.enable:
             lines.append(f"enabled at boot: {', '.join(self.enable)}")
-        if self.restart_mysqld:
-            lines.append("mysqld restarted with raftctl's settings")
         return lines
 
 
@@ -124,23 +119,16 @@ def unsuitable(host: InventoryHost, platform: Platform) -> str:
         return problem
     if host.has_mysql and platform.mysqld_unit != "loaded":
         return f"systemd cannot load the unit {host.mysql_service}: {platform.mysqld_unit or 'unknown state'}"
-    if host.has_mysql and not platform.option_directory:
-        return f"no directory for mysqld's option files exists: looked for {', '.join(OPTION_DIRECTORIES)}"
     return ""
 
 
-def plan_system(
-    host: InventoryHost, machine: Host, platform: Platform | None, *, options: bytes | None, restart_mysqld: bool
-) -> SystemPlan:
+def plan_system(host: InventoryHost, machine: Host, platform: Platform | None) -> SystemPlan:
     """Plan what to install and change on the host. Changes nothing. Raises HostError.
 
-    `platform` is None for a host without systemd; then the plan is empty. `options` is the content of mysqld's option
-    file, None for a host without MySQL."""
+    `platform` is None for a host without systemd; then the plan is empty."""
     if platform is None:
         return SystemPlan()
     wanted = _unit_files(host)
-    if options is not None:
-        wanted.append(HostFile(platform.option_file, options, 0o644))
     names = [CONTROLLER_UNIT, *([WATCHDOG_UNIT] if host.has_mysql else [])]
     files = missing_files(machine, wanted)
     return SystemPlan(
@@ -148,7 +136,7 @@ def plan_system(
         files=files,
         reload=bool(files or platform.outdated),
         enable=tuple(name for name in names if name not in platform.enabled),
-        restart_mysqld=restart_mysqld,
+        is_first=not platform.release,
     )
 
 
@@ -177,7 +165,7 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
         runtime.install(machine, plan.target)
         machine.run(["ln", "-sT", runtime.PROGRAM, runtime.COMMAND], timeout=CALL_SECONDS, check=False)  # may exist
     if plan.files or plan.reload or plan.enable:
-        progress("writing units and options")
+        progress("writing units")
     for file in plan.files:
         machine.make_dir(file.path.rpartition("/")[0], mode=0o755)
         machine.write_file(file.path, file.data, mode=file.mode)
@@ -185,19 +173,17 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
         machine.run(["systemctl", "daemon-reload"], timeout=CALL_SECONDS)
     if plan.enable:
         machine.run(["systemctl", "enable", *plan.enable], timeout=CALL_SECONDS)
-    if plan.restart_mysqld:
-        progress("restarting mysqld with raftctl's settings")
-        _restart_mysqld(host)
 
 
-def _restart_mysqld(host: InventoryHost) -> None:
-    """Restart mysqld and wait until it is ready.
-
-    Raises HostError if it does not start."""
-    began = int(time.time())
-    result = reach(host).run(["systemctl", "restart", host.mysql_service], timeout=RESTART_SECONDS, check=False)
-    if result.status != 0:
-        raise HostError(
-            f"{host.name}: {host.mysql_service} does not start with raftctl's settings",
-            hint=f"on the host, see `journalctl -u {host.mysql_service} --since @{began}` and mysqld's error log",
-        )
+def remove(host: InventoryHost, plan: SystemPlan) -> None:
+    """Undo `apply` on a host whose units of raftctl are stopped. Raises HostError."""
+    machine = reach(host)
+    if plan.enable:
+        machine.run(["systemctl", "disable", *plan.enable], timeout=CALL_SECONDS, check=False)  # may not exist yet
+    if plan.files:
+        machine.run(["rm", "-f", *(file.path for file in plan.files)], timeout=CALL_SECONDS)
+        machine.run(["systemctl", "daemon-reload"], timeout=CALL_SECONDS)
+    if plan.is_first:
+        link = ["find", runtime.COMMAND, "-lname", runtime.PROGRAM, "-delete"]
+        machine.run(link, timeout=CALL_SECONDS, check=False)
+        machine.run(["rm", "-rf", runtime.DIRECTORY], timeout=CALL_SECONDS)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -41,6 +41,7 @@ FLUSH_SECONDS: Final = 1.0
 ACCOUNTS_SECONDS: Final = 1.0
 START_SECONDS: Final = 5.0
 CLONE_SECONDS: Final = 24 * 3600.0
+_ACCOUNTS_MADE: Final = "accounts-made"
 _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group, one file has the CAs of all members
 
 
@@ -67,8 +68,8 @@ class ActionExecutor:
         self._conn: Connection | None = None
         self._group = GroupActions(context, authorities)
         self._login = Remembered(context.directory / "source-login")
-        self._accounts = Remembered(context.directory / "accounts-made")
         self._limits = Remembered(context.directory / "limits-lifted")
+        self._accounts = Remembered(context.directory / _ACCOUNTS_MADE)
         self._killed = Remembered(context.directory / "killed-in-group")
 
     def carry_out(self, action: do.Action, epoch: int = 0) -> Answer:
@@ -181,13 +182,7 @@ class ActionExecutor:
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
         users = accounts.remote_users(dict(action.members))
         passwords = {user: self._context.password(user, uid) for user, uid in users.items()}
-        made = (
-            variables.read(conn, "server_uuid"),
-            *(f"{user} {password.reveal()}" for user, password in sorted(passwords.items())),
-            *accounts.FENCER_PRIVILEGES,
-            *accounts.READER_TABLES,
-            *accounts.GROUP_MEMBER_PRIVILEGES,
-        )
+        made = _accounts_made(variables.read(conn, "server_uuid"), passwords)
         if self._accounts.is_known(*made) and accounts.are(conn, users, timeout=ACCOUNTS_SECONDS):
             return  # setting a password again would wait for backups, and delete the second password during a rotation
         self._accounts.forget()
@@ -305,6 +300,21 @@ class Remembered:
         """Forget what was recorded, both in memory and in the file. Raises OSError."""
         self._digest = ""
         self._path.unlink(missing_ok=True)
+
+
+def _accounts_made(server_uuid: str, passwords: Mapping[str, Secret]) -> tuple[str, ...]:
+    return (
+        server_uuid,
+        *(f"{user} {password.reveal()}" for user, password in sorted(passwords.items())),
+        *accounts.FENCER_PRIVILEGES,
+        *accounts.READER_TABLES,
+        *accounts.GROUP_MEMBER_PRIVILEGES,
+    )
+
+
+def accounts_mark(server_uuid: str, passwords: Mapping[str, Secret]) -> tuple[str, bytes]:
+    """Return name and content of the file that tells a starting controller that these accounts are made."""
+    return _ACCOUNTS_MADE, _digest(_accounts_made(server_uuid, passwords)).encode()
 
 
 def _digest(values: tuple[str, ...]) -> str:

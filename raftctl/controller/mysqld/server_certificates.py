@@ -15,14 +15,15 @@ from pathlib import Path
 from typing import Final
 
 from raftctl import untrusted_files
+from raftctl.client.api import split_address
 from raftctl.cluster.names import shortened
 from raftctl.cluster.state import ClusterState, ServerCertificate
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import wait_for
 from raftctl.errors import MySQLError
 from raftctl.member_files.config import load, load_secrets
-from raftctl.mysql.accounts import ADMIN_USER
-from raftctl.mysql.certificates import authority_file, read_certificate
+from raftctl.mysql.accounts import ADMIN_USER, replication_user
+from raftctl.mysql.certificates import authority_file, expect, read_certificate
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.mysql.files import ServerFiles, server_files
 from raftctl.planner.group.settings import AUTHORITIES
@@ -32,6 +33,7 @@ logger = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 15.0  # a DBA may load another certificate into mysqld at any time
 PROMOTED_SECONDS: Final = 0.5
 _CALL_SECONDS: Final = 2.0
+_LOGIN_SECONDS: Final = 20.0  # mysqld may wait for DNS
 
 
 class AuthorityFiles:
@@ -117,6 +119,16 @@ def trust(config_path: Path, member: str, certificate: ServerCertificate) -> str
     with connect(endpoint, timeout=_CALL_SECONDS) as conn:
         files = server_files(conn, timeout=_CALL_SECONDS)
     return AuthorityFiles(lambda: files, lambda: {member: certificate}).file_for(member)
+
+
+def try_login(config_path: Path, member: str, certificate: ServerCertificate) -> None:
+    """Log in to the mysqld of `member` with this host's replication account. Raises RaftctlError."""
+    config = load(config_path)
+    host, port = split_address(config.peers[member].mysql or "")
+    user = replication_user(config.node)
+    password = load_secrets(config.secrets_file).password(user, config.member.uid)
+    endpoint = Endpoint(user=user, password=password, host=host, port=port, tls=expect(certificate))
+    connect(endpoint, connect_timeout=_LOGIN_SECONDS).close()  # its first statement fails if init_connect does
 
 
 class CertificateWatch:

@@ -73,10 +73,13 @@ DATA = f"{A}:1-9"
 REPLICA, LAGGING, COPY = server(DATA, follows="db2"), server(f"{A}:1-5", follows="db2"), server(DATA)
 
 CHOICES: dict[str, tuple[dict[str, ServerFacts], FirstPrimary]] = {
-    "without data, the priority decides, then the name": ({}, FirstPrimary("db1", "no member has any data")),
+    "without data, the priority decides, then the name": (
+        {},
+        FirstPrimary("db1", "no member has any data", has_data=False),
+    ),
     "raftctl's own account cannot see tables": (
         {"db2": server(tables=None)},
-        FirstPrimary("db1", "no member has any data"),
+        FirstPrimary("db1", "no member has any data", has_data=False),
     ),
     "the only member with data, despite its priority": (
         {"db2": server(DATA, tables=4, read_only=False)},
@@ -105,7 +108,7 @@ CHOICES: dict[str, tuple[dict[str, ServerFacts], FirstPrimary]] = {
     ),
     "transactions from installations are ignored": (
         {"db1": server(f"{A}:1", unused=True), "db2": server(f"{B}:1", unused=True), "db3": server(unused=True)},
-        FirstPrimary("db1", "no member has any data", resets=("db1", "db2")),
+        FirstPrimary("db1", "no member has any data", resets=("db1", "db2"), has_data=False),
     ),
     "an unused server gets a copy of the data": (
         {"db1": server(f"{A}:1", unused=True), "db2": server(f"{B}:1-9")},

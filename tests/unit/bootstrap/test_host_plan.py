@@ -12,8 +12,6 @@ import pytest
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import Credentials, prepare
 from raftctl.bootstrap.host_plan import HostPlan, controller_config, plan_host, write_files
-from raftctl.bootstrap.install.system import Platform
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
@@ -150,40 +148,3 @@ def test_a_plan_shows_no_secret(cluster: ClusterInventory, credentials: Credenti
     shown = repr(plan(cluster, credentials, HostFacts(name="db1", mysql=a_mysql_facts())))
     assert "PRIVATE" not in shown
     assert credentials.secrets.mysql_key.reveal() not in shown
-
-
-def adopted(
-    cluster: ClusterInventory, credentials: Credentials, *, executed: str = "", **settings: str
-) -> tuple[bool, bool, bool]:
-    """Return whether mysqld is restarted, then made writable, and whether server_id changes without a restart."""
-    variables = a_mysql_facts().variables | {"admin_address": "127.0.0.1", "read_only": "OFF", "super_read_only": "OFF"}
-    mysql = a_mysql_facts(variables=variables | settings, gtid_executed=GTIDSet.parse(executed))
-    platform = Platform(
-        python=(3, 11), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/my.cnf.d"
-    )
-    found = plan(cluster, credentials, HostFacts(name="db1", mysql=mysql, platform=platform))
-    return found.system.restart_mysqld, found.reopen, found.server_id is not None
-
-
-WRITTEN = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5"
-
-
-def test_a_primary_in_use_with_correct_settings_is_not_restarted(
-    cluster: ClusterInventory, credentials: Credentials
-) -> None:
-    assert adopted(cluster, credentials, executed=WRITTEN) == (False, False, True)
-
-
-@pytest.mark.parametrize("setting", [{"sync_relay_log": "10000"}, {"admin_address": ""}])
-def test_a_primary_in_use_is_writable_after_a_necessary_restart(
-    cluster: ClusterInventory, credentials: Credentials, setting: dict[str, str]
-) -> None:
-    assert adopted(cluster, credentials, executed=WRITTEN, **setting) == (True, True, False)
-
-
-def test_an_empty_server_and_a_replica_stay_read_only_after_their_restart(
-    cluster: ClusterInventory, credentials: Credentials
-) -> None:
-    assert adopted(cluster, credentials) == (True, False, False)
-    closed = {"read_only": "ON", "super_read_only": "ON"}
-    assert adopted(cluster, credentials, executed=WRITTEN, **closed) == (True, False, False)

@@ -13,14 +13,12 @@ from raftctl.bootstrap.checks.preflight import (
     ADVISED_SETTINGS,
     REQUIRED_SETTINGS,
     check_cluster,
-    wrong_configuration,
 )
 from raftctl.bootstrap.install.system import Platform
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
-from raftctl.mysql.profile import profile_for
 from raftctl.mysql.server_config import PLUGINS, member_settings
 from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables
 from raftctl.secret import Secret
@@ -104,11 +102,6 @@ def test_good_hosts_pass_every_check() -> None:
             {"mysql": a_mysql_facts(2, plugins=frozenset({"clone"}))},
             "plugins",
             "rpl_semi_sync_source, rpl_semi_sync_replica",
-        ),
-        (
-            {"mysql": a_mysql_facts(2, plugins=frozenset({*PLUGINS, "rpl_semi_sync_slave"}))},
-            "plugins",
-            "rpl_semi_sync_slave: the old semi-sync plugins",
         ),
         ({"mysql": a_mysql_facts(2, tls=False)}, "network", "mysqld offers no TLS"),
         ({"mysql": a_mysql_facts(2, verifiable=False)}, "network", "replicas cannot verify mysqld's certificate"),
@@ -236,31 +229,6 @@ PLATFORM = Platform(
 )
 
 
-def settings_of_a_new_host(**variables: str) -> Finding:
-    """Return the finding about the settings of a server that bootstrap has not configured yet."""
-    server = a_mysql_facts(2)
-    server = msgspec.structs.replace(server, variables=server.variables | variables, gtid_executed=SOME)
-    (found,) = [f for f in findings(mysql=server, platform=PLATFORM) if (f.host, f.check) == ("db2", "settings")]
-    return found
-
-
-def test_a_restart_of_a_server_in_use_is_a_warning() -> None:
-    found = settings_of_a_new_host(read_only="OFF", super_read_only="OFF", binlog_format="MIXED", admin_address="")
-    assert found.severity is Severity.WARN
-    assert found.what == "bootstrap sets binlog_format = ROW, admin_address = 127.0.0.1 and restarts mysqld"
-    assert "lose their connections" in found.fix
-
-
-def test_a_restart_of_an_idle_server_is_no_warning() -> None:
-    found = settings_of_a_new_host(sync_binlog="0")
-    assert (found.severity, found.what) == (Severity.PASS, "bootstrap sets sync_binlog = 1 and restarts mysqld")
-
-
-def test_a_server_in_use_with_correct_settings_is_not_restarted() -> None:
-    found = settings_of_a_new_host(read_only="OFF", super_read_only="OFF", admin_address="127.0.0.1")
-    assert (found.severity, found.what) == (Severity.PASS, "correct, no restart is needed")
-
-
 def test_an_interrupted_adoption_can_go_on_with_its_writable_server() -> None:
     """It was not restarted, so nobody has changed read_only since its start."""
     own = msgspec.structs.replace(configuration(), cluster_id=SECRETS.cluster_id)
@@ -269,5 +237,3 @@ def test_an_interrupted_adoption_can_go_on_with_its_writable_server() -> None:
         server, variables=server.variables | {"read_only": "OFF", "super_read_only": "OFF"}
     )
     assert not failures(findings(mysql=server, platform=PLATFORM, config=own))
-    (wrong,) = wrong_configuration(CLUSTER.hosts[1], server, profile_for(CLUSTER.engine))
-    assert wrong.what.startswith("super_read_only is OFF"), "directly after a restart, it must be read-only"

@@ -1,0 +1,287 @@
+"""Turn servers into a new cluster without harming them.
+
+The DBA's replication goes on until the controllers take over. The replicas are changed first, one at a time, and the
+primary last. No controller acts before the cluster's first log entry, and bootstrap writes that entry only after it has
+proven what the controllers need. If a step fails, `undo.put_back` restores the servers."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from raftctl.bootstrap import formation, give_back, undo
+from raftctl.bootstrap.change_over import change_over
+from raftctl.bootstrap.existing_group import ExistingGroup
+from raftctl.bootstrap.host_plan import HostPlan
+from raftctl.bootstrap.primary import FirstPrimary
+from raftctl.bootstrap.seed import attach, catch_up, prove_login, seed
+from raftctl.bootstrap.server_change import ServerChange
+from raftctl.bootstrap.set_up import install, remove_old_controller, start, start_units
+from raftctl.client import waiting
+from raftctl.client.dial import api_of
+from raftctl.client.mysql_login import admin_endpoint, own_endpoint
+from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.state import Engine, MemberRole, Phase
+from raftctl.errors import RaftctlError, RefusedError
+from raftctl.inventory.model import ClusterInventory
+from raftctl.member_files.config import Secrets
+from raftctl.mysql import by_hand
+from raftctl.mysql.accounts import is_own, replication_user
+from raftctl.mysql.group import GroupAccount, take_over
+from raftctl.mysql.kept_settings import IN_FORCE
+from raftctl.secret import Secret
+
+_REACH_SECONDS: Final = 20.0  # a running controller reaches its mysqld and its peers within seconds
+_OPEN_SECONDS: Final = 30.0  # the longest that writes stay stopped before bootstrap gives the servers back
+_SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
+
+
+class Adoption:
+    """Sets up the hosts of `plans` and initializes the cluster. `new`: the hosts that belong to no cluster yet.
+
+    `in_use`: the first primary has data, so applications may depend on it. `timeout` is for each wait."""
+
+    def __init__(
+        self,
+        cluster: ClusterInventory,
+        plans: Sequence[HostPlan],
+        first: FirstPrimary,
+        *,
+        new: Sequence[str],
+        in_use: bool,
+        secrets: Secrets,
+        admin_password: Secret,
+        progress: Callable[[str], None],
+        by: str,
+        timeout: float,
+    ) -> None:
+        self._cluster = cluster
+        self._plans = plans
+        self._first = first
+        self._new = new
+        self._in_use = in_use
+        self._secrets = secrets
+        self._admin_password = admin_password
+        self._progress = progress
+        self._by = by
+        self._timeout = timeout
+        self._api = api_of(cluster)
+        self._servers: Mapping[str, ServerChange] = {
+            plan.host.name: ServerChange(
+                plan.server, admin_endpoint(plan.host, cluster.admin, admin_password), progress
+            )
+            for plan in plans
+            if plan.server is not None
+        }
+        self._primary = self._servers[first.name]
+        self._replicas = [server for server in self._servers.values() if server is not self._primary]
+        self._may_be_formed = False
+
+    def run(self) -> None:
+        """Raises RaftctlError, whose notes say what state the servers are in."""
+        try:
+            self._install()
+            self._change_replicas()
+            self._start_controllers()
+            if self._first.group is not None:
+                self._take_over(self._first.group)
+            else:
+                self._copy_and_catch_up()
+                self._hand_over()
+        except BaseException as error:
+            self._put_back(error)
+            raise
+        if self._in_use and self._cluster.engine is not Engine.GROUP:
+            self._require_writes()
+
+    def _put_back(self, error: BaseException) -> None:
+        with contextlib.suppress(Exception):  # for example a closed terminal
+            self._progress("putting the servers back")
+        is_group = self._cluster.engine is Engine.GROUP
+        if self._may_be_formed and is_group:  # the servers may have joined a group, or use raftctl's accounts in it
+            lines = ["the controllers may have taken over: see `raftctl status`, and run the same command again"]
+        else:
+            wiped = [plan for plan in self._plans if self._may_be_formed or plan.host.name in self._new]
+            lines = undo.put_back(wiped, self._primary, self._replicas, may_be_formed=self._may_be_formed)
+        for line in lines:
+            error.add_note(line)
+            if not isinstance(error, RaftctlError):  # nobody shows its notes
+                with contextlib.suppress(Exception):
+                    self._progress(line)
+
+    # --- before the controllers act --------------------------------------------------------------------
+
+    def _install(self) -> None:
+        def work(plan: HostPlan) -> None:
+            if plan.host.name in self._new:
+                remove_old_controller(plan.host, runs=False)
+            if server := self._servers.get(plan.host.name):
+                server.begin()
+                give_back.record(server.plan, self._primary.before)
+            install(plan, self._cluster, self._secrets, self._admin_password, progress=self._progress)
+
+        waiting.on_all(work, self._plans)
+
+    def _change_replicas(self) -> None:
+        """Change all servers but a primary that is in use. That one gets only what the next steps need."""
+
+        def change(server: ServerChange) -> None:
+            server.configure(is_idle=server in idle or self._first.group is not None)
+            if server.plan.restart:
+                server.restart()
+
+        idle = [one for one in self._servers.values() if not self._in_use or one.host.name in self._first.seeds]
+        waiting.on_all(change, idle)
+        for server in self._replicas:
+            if server not in idle:
+                change(server)
+                if server.plan.restart and server.before.replicates:
+                    self._catch_up(server)  # the next one may stop only when this one acknowledges again
+        primary = self._primary
+        # CLONE needs the donor's plugins on the recipient.
+        if self._in_use and (primary.plan.restart or (self._first.seeds and primary.plan.replaces_plugins)):
+            self._change_primary_early()
+        elif self._first.seeds:
+            primary.load_plugin("clone")
+
+    def _change_primary_early(self) -> None:
+        primary = self._primary
+        primary.configure()
+        with primary.connect() as conn:
+            # A shutdown would confirm the commits that wait for an acknowledgement (rule R8).
+            formation.refuse_writes(conn, primary.host.name, timeout=self._timeout)
+            change_over(conn, primary, self._replicas)
+        if primary.plan.restart:
+            primary.restart()
+            for server in self._replicas:  # they would wait for their SOURCE_CONNECT_RETRY
+                with server.connect() as conn:
+                    by_hand.pause_receiver(conn)
+                    by_hand.resume_replication(conn, server.before)
+        primary.reopen()
+
+    def _start_controllers(self) -> None:
+        def work(plan: HostPlan) -> None:
+            start(plan, progress=self._progress)
+            if plan.restart:
+                start_units(plan.host, again=True)
+
+        if self._in_use and self._first.group is None:
+            formation.create_replication_accounts(self._primary.host, self._cluster, self._secrets)
+        waiting.on_all(work, self._plans)
+        self._progress("waiting for the controllers to elect a leader")
+        members = self._cluster.members()
+        if formation.wait_for_leader(self._api, members, timeout=self._timeout).state.phase is not Phase.UNINITIALIZED:
+            self._new = ()
+            raise RefusedError("another bootstrap has initialized the cluster", reason="initialized")
+        for host in self._cluster.hosts:
+            wait = min(self._timeout, _REACH_SECONDS)
+            if problem := waiting.wait_for_member(self._api, host.member, timeout=wait, problem=self._unreached):
+                hint = f"see `journalctl -u raftctl-controller` on {host.name}"
+                raise RefusedError(f"{host.name}: its controller fails: {problem}", reason="not-reaching", hint=hint)
+
+    def _unreached(self, facts: MemberFacts) -> str:
+        """What a controller cannot reach from inside its unit. It would fence a mysqld that it cannot reach."""
+        mysql = facts.report.mysql
+        if mysql is not None and (mysql.observation is None or mysql.error):
+            return f"it cannot reach mysqld: {mysql.error or 'no answer yet'}"
+        if missing := sorted(self._cluster.members().keys() - {facts.node, *facts.connected}):
+            return f"it cannot reach the controller of {', '.join(missing)}"
+        return ""
+
+    def _copy_and_catch_up(self) -> None:
+        primary, secrets = self._primary.host, self._secrets
+        for name in self._first.resets:
+            formation.forget_installation(own_endpoint(self._cluster.host(name), secrets))
+        if not self._in_use:
+            return
+        self._progress(f"checking that the other members can log in to {primary.name}")
+        waiting.on_all(lambda server: prove_login(server.host, source=primary, secrets=secrets), self._replicas)
+        if self._first.seeds:
+            formation.accept_writes(own_endpoint(primary, secrets))
+        for name in self._first.seeds:  # one by one, because a donor can serve only one CLONE at a time
+            self._progress(f"copying {primary.name}'s data to {name}")
+            self._servers[name].is_copy = True
+            seed(self._cluster.host(name), donor=primary, secrets=secrets, progress=self._progress)
+        if self._cluster.engine is Engine.GROUP:
+            return
+        # Commits will wait for these replicas, and each applies its relay log before it changes its account.
+        data = [server for server in self._replicas if server.host.role is MemberRole.DATA]
+        for server in data:
+            if not server.before.replicates:
+                self._progress(f"{server.host.name}: starting to replicate from {primary.name}")
+                attach(server.host, source=primary, secrets=secrets)
+        for server in data:
+            self._catch_up(server)
+
+    def _catch_up(self, server: ServerChange) -> None:
+        if server.host.role is MemberRole.DATA:
+            with self._primary.connect() as source, server.connect() as replica:
+                catch_up(server.host.name, replica, source, timeout=self._timeout, progress=self._progress)
+
+    # --- the controllers take over ---------------------------------------------------------------------
+
+    def _hand_over(self) -> None:
+        primary = self._primary
+        primary.configure()
+
+        def step_back(server: ServerChange) -> None:
+            with server.connect() as conn:
+                formation.refuse_writes(conn, server.host.name, timeout=self._timeout)
+                by_hand.set_variables(conn, {"rpl_semi_sync_source_enabled": "OFF", **_SAFE})
+
+        waiting.on_all(step_back, self._replicas)
+
+        def while_read_only() -> None:
+            # A commit that is under way when the wait point changes would wait at neither.
+            with primary.connect() as conn:
+                change_over(conn, primary, self._replicas)
+                by_hand.set_variables(conn, _SAFE)
+            self._may_be_formed = True
+
+        self._progress(f"initializing the cluster with {primary.host.name} as primary")
+        formation.initialize(
+            self._api,
+            self._cluster,
+            primary=primary.host.name,
+            endpoint=own_endpoint(primary.host, self._secrets),
+            by=self._by,
+            timeout=min(self._timeout, _OPEN_SECONDS) if self._in_use else self._timeout,
+            while_read_only=while_read_only,
+        )
+
+    def _require_writes(self) -> None:
+        """Give the servers back if the controllers do not get writes going."""
+
+        def problem(facts: MemberFacts) -> str:
+            seen, acks = facts.report.observation, facts.state.source_acks
+            if facts.state.previous_primary:
+                return ""  # a failover has begun: there is no way back
+            if facts.state.phase is not Phase.STEADY or seen is None or not seen.writable:
+                return f"it accepts no writes ({facts.report.note or 'no reason is known'})"
+            replicas = min(seen.semi_sync.clients, sum(map(is_own, seen.receivers)))
+            return f"{replicas} replicas acknowledge its commits, but {acks} must" if replicas < acks else ""
+
+        host, wait = self._primary.host, min(self._timeout, _OPEN_SECONDS)
+        if last := waiting.wait_for_member(self._api, host.member, timeout=wait, problem=problem):
+            hint = "see `journalctl -u raftctl-controller` on the hosts"
+            error = RaftctlError(f"{host.name}: {wait:g} s after the controllers took over: {last}", hint=hint)
+            self._put_back(error)
+            raise error
+
+    def _take_over(self, group: ExistingGroup) -> None:
+        """Let the controllers take over a running MySQL group."""
+        secrets = self._secrets
+        self._primary.configure(is_idle=True)
+        members = [self._cluster.host(name) for name in group.members]
+        for host in members:  # all accounts must exist on every member before any member switches to its own account
+            formation.create_replication_accounts(host, self._cluster, secrets)
+        for host in members:
+            self._progress(f"{host.name}: preparing Group Replication to be managed by raftctl")
+            self._may_be_formed = True
+            account = GroupAccount(replication_user(host.name), secrets.password(replication_user(host.name)))
+            with self._servers[host.name].connect() as conn:
+                take_over(conn, account, is_xcom=bool(group.xcom_addresses))
+        self._progress(f"initializing the cluster with the group {group.name}")
+        primary = own_endpoint(self._cluster.host(group.primary), secrets)
+        formation.adopt(self._api, self._cluster, group, endpoint=primary, by=self._by, timeout=self._timeout)

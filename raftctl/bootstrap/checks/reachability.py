@@ -1,0 +1,77 @@
+"""Check that the hosts of a new cluster reach each other's ports."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from raftctl.bootstrap.checks.finding import Finding, failure, passed
+from raftctl.bootstrap.checks.host_facts import HostFacts
+from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
+from raftctl.client.api import in_parallel
+from raftctl.hosts.reach import reach
+from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
+
+# mysqld blocks a host after max_connect_errors broken handshakes. So finish each with a login that it refuses.
+_CONNECT: Final = """import concurrent.futures, json, socket, struct, sys
+def packet(stream):
+    head = stream.read(4)
+    return (head[3], stream.read(int.from_bytes(head[:3], "little"))) if len(head) == 4 else (0, b"\\xff")
+def be_refused(connection):
+    answer = struct.pack("<IIB23x", 0x88200, 1 << 24, 45) + b"raftctl_doctor\\0\\0caching_sha2_password\\0"
+    stream = connection.makefile("rb")
+    for _ in range(3):
+        number, data = packet(stream)
+        if data[:1] in (b"\\xff", b"\\0", b""):
+            return
+        connection.sendall(len(answer).to_bytes(3, "little") + bytes([number + 1]) + answer)
+        answer = b""
+def problem(place):
+    address, port, is_mysql = place
+    try:
+        connection = socket.create_connection((address, port), 3)
+    except ConnectionRefusedError:
+        return "nothing listens there" if is_mysql else ""
+    except OSError as error:
+        return error.strerror or "no answer"
+    with connection:
+        try:
+            if is_mysql:
+                be_refused(connection)
+        except OSError:
+            pass
+    return ""
+with concurrent.futures.ThreadPoolExecutor(32) as pool:
+    print(json.dumps(list(pool.map(problem, json.loads(sys.argv[1])))))
+"""
+_FIX: Final = "open this port in the firewall, or correct raftctl_address or mysqld's bind_address"
+
+
+def check_reachability(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> list[Finding]:
+    """Connect from each host to all others. A port on which nothing listens yet must refuse the connection."""
+
+    def check(host: InventoryHost) -> list[Finding]:
+        places = [place for other in cluster.hosts if other is not host for place in _places(other, facts[other.name])]
+        problems = run_python(reach(host), _CONNECT, [json.dumps([place[1:] for place in places])], list[str])
+        found = [
+            failure(host.name, "network", f"cannot reach {name} at {join_address(address, port)}: {problem}", _FIX)
+            for (name, address, port, _), problem in zip(places, problems, strict=True)
+            if problem
+        ]
+        return found or [passed(host.name, "network", "reaches the other members")]
+
+    answers = in_parallel({host.name: host for host in cluster.hosts}, check, 2 * SCRIPT_SECONDS)
+    return [
+        finding
+        for name, answer in answers.items()
+        for finding in ([failure(name, "network", answer, "check the host")] if isinstance(answer, str) else answer)
+    ]
+
+
+def _places(host: InventoryHost, found: HostFacts) -> Iterator[tuple[str, str, int, bool]]:
+    yield host.name, host.address, host.raft_port, False
+    yield host.name, host.address, host.api_port, False
+    if found.state is not None:
+        is_closed = bool(found.addresses) or found.state.is_on("skip_networking")  # until bootstrap restarts it
+        yield host.name, host.address, host.mysql_port, not is_closed

@@ -1,0 +1,97 @@
+"""Plan the changes to all mysqlds of a cluster: which are restarted, and what the DBA must know. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
+from raftctl.bootstrap.checks.host_facts import HostFacts
+from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
+from raftctl.cluster.state import Engine
+from raftctl.errors import RefusedError
+from raftctl.inventory.model import ClusterInventory
+from raftctl.mysql.by_hand import RunState
+from raftctl.mysql.server_config import When
+
+
+def writable_server(facts: Mapping[str, HostFacts]) -> str:
+    """Return the member of a running cluster that accepts writes, "" if there is none."""
+    members = [found for found in facts.values() if not found.is_new]
+    return next((found.name for found in members if found.state and not found.state.is_on("read_only")), "")
+
+
+def plan_servers(
+    cluster: ClusterInventory,
+    facts: Mapping[str, HostFacts],
+    *,
+    cluster_id: str,
+    primary: str,
+    is_formed: bool,
+    taken_ids: Collection[str] = (),
+) -> tuple[dict[str, ServerPlan], list[Finding]]:
+    """Return the plan for each mysqld, and findings about them. A server with a failure may have no plan.
+
+    `primary`: the server that applications use, "" if there is none. `is_formed`: the cluster exists already.
+    `taken_ids`: the server_ids of members that are not in `facts`."""
+    servers = [
+        Server(cluster.host(name), found.startup, found.state, found.addresses)
+        for name, found in facts.items()
+        if found.startup is not None and found.state is not None
+    ]
+    by_claim = sorted(servers, key=lambda one: (one.host.name != primary, facts[one.host.name].is_new))
+    ids = server_ids(by_claim, cluster_id, taken=taken_ids)
+    source = facts[primary].state if primary else None
+    plans: dict[str, ServerPlan] = {}
+    findings: list[Finding] = []
+    for server in servers:
+        name, found = server.host.name, facts[server.host.name]
+        is_member = is_formed and not found.is_new
+        if (found.mysql and found.mysql.group) or (is_member and (name == primary or cluster.engine is Engine.GROUP)):
+            kinds: Collection[When] = ()
+        elif name == primary:
+            kinds = (When.RESTART,)
+        elif server.startup.is_replaced or (is_member and not primary) or _is_needed(server.state, source):
+            kinds = (When.RESTART_REPLICA, When.RESTART)
+        else:
+            kinds = RESTARTS
+        try:
+            plans[name] = plan_server(server, engine=cluster.engine, server_id=ids[name], restart_for=kinds)
+        except RefusedError as error:
+            findings.append(failure(name, "settings", str(error), error.hint))
+        else:
+            findings += _findings(plans[name], is_primary=name == primary, is_needed=_is_needed(server.state, source))
+    return plans, findings
+
+
+def _is_needed(replica: RunState, primary: RunState | None) -> bool:
+    """Whether the primary's commits would lack an acknowledgement without this replica."""
+    if primary is None or not primary.is_on("rpl_semi_sync_source_enabled") or not replica.acknowledges:
+        return False
+    return primary.semi_sync_clients <= int(primary.variables["rpl_semi_sync_source_wait_for_replica_count"])
+
+
+def _findings(plan: ServerPlan, *, is_primary: bool, is_needed: bool) -> Iterator[Finding]:
+    name = plan.server.host.name
+    reasons = "; ".join(f"{change}, so that {change.why}" for change in plan.needs_restart)
+    # A member of a running group is known to it under its present name.
+    if blocking := [change for change in plan.pending if change.when is When.RESTART and change.name != "report_host"]:
+        what = "; ".join(f"{change} needs a restart, so that {change.why}" for change in blocking)
+        yield failure(name, "settings", what, "set this in an option file, and restart mysqld")
+    elif plan.pending:
+        fix = "restart it after your next switchover" if is_primary else "restart it when it suits you"
+        yield warning(name, "restart", f"mysqld gets this only at its next start: {reasons}", fix)
+    elif plan.restart and (is_primary or is_needed):
+        harm = "applications lose their connections" if is_primary else "the primary's commits lack its acknowledgement"
+        fix = f"meanwhile, {harm}. To choose the time yourself, make this change first"
+        yield warning(name, "restart", f"bootstrap must restart mysqld: {reasons}", fix)
+    if plan.restart and plan.server.startup.is_replaced:
+        what = "mysqld's program has changed since its start, so the restart may upgrade the server"
+        yield warning(name, "restart", what, "restart it yourself first")
+    if edited := [file.path for file in plan.files if file.path != plan.option_file]:
+        fix = "if a configuration management writes it, make the same change there: see `raftctl bootstrap --dry-run`"
+        yield warning(name, "option-file", f"bootstrap changes {', '.join(edited)}", fix)
+    if changes := [str(change) for change in plan.changes if change not in plan.pending]:
+        restart = "restarts mysqld" if plan.restart else "does not restart mysqld"
+        yield passed(name, "settings", f"bootstrap {restart}, and sets {', '.join(changes)}")
+    elif not blocking:
+        yield passed(name, "settings", "correct")

@@ -1,0 +1,251 @@
+"""Carry out the plan for one mysqld, and put the server back if bootstrap fails."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from raftctl.bootstrap.checks.startup import printed_options, replace_file
+from raftctl.bootstrap.install.mysqld_options import overridden
+from raftctl.bootstrap.server_plan import FileChange, ServerPlan
+from raftctl.client.mysql_login import CALL_SECONDS, log_in
+from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.hosts.reach import reach, services_of
+from raftctl.hosts.services import Unit, pause
+from raftctl.mysql import by_hand, fencing
+from raftctl.mysql.client import Connection, Endpoint
+from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.kept_settings import NEVER_PERSISTED
+from raftctl.mysql.server_config import When
+
+RESTART_SECONDS: Final = 3600.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
+_DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start
+_STARTS_MAX: Final = 3
+_POLL_SECONDS: Final = 0.1
+_SHOWN_LENGTH_MAX: Final = 1024  # SHOW VARIABLES cuts longer values
+
+
+class ServerChange:
+    """The steps that change one mysqld. Each raises RaftctlError.
+
+    `login` must be the DBA's, unless the plan changes only files and variables. `progress` gets a line before each
+    step."""
+
+    def __init__(self, plan: ServerPlan, login: Endpoint, progress: Callable[[str], None]) -> None:
+        self.plan = plan
+        self.host = plan.server.host
+        self.before = plan.server.state
+        self.is_copy = False  # a CLONE has begun to replace its data, which cannot be undone
+        self._login = login
+        self._progress = progress
+        self._written: list[FileChange] = []
+        self._is_touched = False
+        self._is_configured = False
+        self._is_restarted = False
+        self._registered: frozenset[str] = frozenset()
+        self._accounts: frozenset[tuple[str, str]] = frozenset()
+        self._source: by_hand.SourceOptions | None = None
+
+    def connect(self) -> Connection:
+        return log_in(self._login)
+
+    def begin(self) -> None:
+        """Remember what `put_back` needs. Call it before anything changes the server."""
+        with self.connect() as conn:
+            self._registered = by_hand.registered_plugins(conn)
+            self._accounts = by_hand.own_accounts(conn)
+            self._source = by_hand.read_source(conn)
+        self._is_touched = True
+
+    # --- forward ---------------------------------------------------------------------------------------
+
+    def load_plugin(self, name: str) -> None:
+        with self.connect() as conn:
+            by_hand.set_plugins(conn, by_hand.loaded_plugins(conn) | {name}, registered=self._registered)
+
+    def configure(self, *, is_idle: bool = False) -> None:
+        """Write the option files, and make the changes that need no restart. A second call does nothing.
+
+        It replaces old semi-sync plugins only if `is_idle`: no commit depends on them."""
+        plan, machine = self.plan, reach(self.host)
+        if self._is_configured or not plan.lines:
+            return
+        self._is_configured = True
+        self._progress(f"{self.host.name}: changing mysqld's settings")
+        for file in plan.files:
+            if machine.read_file(file.path) != file.old:
+                what = f"{self.host.name}: {file.path} is not as it was when the plan was made"
+                raise RefusedError(what, reason="file-changed", hint="run the same command again")
+            self._written.append(file)
+            replace_file(machine, file.path, file.new)
+        if plan.files and (names := overridden(plan.settings, printed_options(machine, self.host.mysql_socket))):
+            raise RefusedError(
+                f"{self.host.name}: mysqld would not take {', '.join(names[:3])} from {plan.option_file}",
+                reason="settings-overridden",
+                hint="check that mysqld's user can read this file: `mysqld --print-defaults` must show its options",
+            )
+        with self.connect() as conn:
+            by_hand.unpersist(conn, plan.unpersist)
+            if not plan.restart:
+                by_hand.set_variables(conn, plan.online)
+            if not plan.restart and not plan.replaces_plugins:
+                by_hand.set_plugins(conn, plan.plugins, registered=self._registered)
+            elif is_idle and plan.replaces_plugins:
+                by_hand.pause_receiver(conn)
+                self.replace_plugins(conn)
+                by_hand.resume_replication(conn, self.before)
+
+    def replace_plugins(self, conn: Connection, *, back: bool = False) -> None:
+        """Change over between the generations of the semi-sync plugins, and keep their values.
+
+        The receivers of this server and of its replicas must be stopped, and no commit may be waiting."""
+        if self.plan.replaces_plugins:
+            # What the DBA has installed with INSTALL PLUGIN stays installed without raftctl, under its new name.
+            renamed = {by_hand.CURRENT_NAMES.get(name, name) for name in self._registered}
+            wanted = self.before.plugins if back else self.plan.plugins
+            by_hand.set_plugins(conn, wanted, registered=self._registered | renamed)
+            by_hand.set_variables(conn, self._of_replication(exactly=back))
+
+    def restart(self, *, is_managed: bool = False) -> None:
+        """Restart mysqld, which must have no waiting commits. It replicates as before, but stays read-only.
+
+        `is_managed`: a controller starts replication."""
+        self._progress(f"{self.host.name}: restarting mysqld")
+        if self.plan.replaces_plugins:  # mysqld cannot start with both generations
+            with self.connect() as conn:
+                by_hand.pause_receiver(conn)
+                self.replace_plugins(conn)
+        self._is_restarted = True
+        with self._restarted() as conn:
+            now = by_hand.read_state(conn).variables
+            wrong = [change.name for change in self.plan.needs_restart if now[change.name] == change.old]
+            if wrong or not self.plan.plugins <= by_hand.loaded_plugins(conn):
+                raise RefusedError(
+                    f"{self.host.name}: after its restart, mysqld lacks {', '.join(wrong) or 'a plugin'}",
+                    reason="settings-overridden",
+                    hint=self._where_to_look(),
+                )
+            written = {setting.variable for setting in self.plan.settings}
+            self._set_again(conn, self.before.dynamic - written - {*NEVER_PERSISTED})
+            if not is_managed:
+                by_hand.set_variables(conn, self._of_replication())
+                by_hand.resume_replication(conn, self.before)
+
+    def _of_replication(self, *, exactly: bool = False) -> dict[str, str]:
+        """The values that the controller manages later, as the DBA had them."""
+        values = self.before.semi_sync | {"sync_relay_log": self.before.variables["sync_relay_log"]}
+        if not exactly and self.before.is_on("read_only") and not self.before.semi_sync_clients:
+            values["rpl_semi_sync_source_enabled"] = "OFF"  # its applier would wait for the timeout
+        return values
+
+    def _set_again(self, conn: Connection, names: frozenset[str]) -> None:
+        """Give a restarted server the values that the DBA had set with SET GLOBAL."""
+        for name in sorted(name for name in names if not name.startswith("gtid_")):
+            if len(value := self.before.variables.get(name, "")) < _SHOWN_LENGTH_MAX:
+                try:
+                    by_hand.set_variables(conn, {name: value})
+                except MySQLError as error:
+                    self._progress(f"{self.host.name}: {name} is back at its configured value: {error}")
+
+    @contextlib.contextmanager
+    def _restarted(self) -> Iterator[Connection]:
+        services = services_of(self.host)
+        try:
+            services.restart(Unit.MYSQLD, timeout=RESTART_SECONDS)
+        except HostError as error:
+            raise HostError(f"{self.host.name}: mysqld does not start: {error}", hint=self._where_to_look()) from None
+        began = last_seen = time.monotonic()
+        processes: set[int] = set()
+        while (conn := self._answering()) is None:
+            if pid := services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS):
+                last_seen = time.monotonic()
+                processes.add(pid)
+            deadline = min(began + RESTART_SECONDS, last_seen + _DOWN_SECONDS) if len(processes) < _STARTS_MAX else 0.0
+            what = f"{self.host.name}: mysqld does not start"
+            pause(deadline, what, hint=self._where_to_look(), seconds=_POLL_SECONDS)
+        with conn:
+            yield conn
+
+    def _answering(self) -> Connection | None:
+        try:
+            return self.connect()
+        except AccessDenied:
+            raise
+        except MySQLError:
+            return None
+
+    def _where_to_look(self) -> str:
+        log = self.before.variables["log_error"]
+        return f"on the host, see {f'`journalctl -u {self.host.mysql_service}`' if log == 'stderr' else log}"
+
+    # --- back ------------------------------------------------------------------------------------------
+
+    def put_options_back(self) -> None:
+        """Restore raftctl's option file, and start mysqld if it is down. No controller may run on the host."""
+        if self.is_copy:
+            return  # the copy needs raftctl's settings, such as gtid_mode
+        self._restore_files(lambda file: file.path == self.plan.option_file)
+        if not self._is_touched:
+            return
+        # Other differences do no harm until the next restart, and a primary must not be restarted for them.
+        is_different = any(change.when is When.RESTART for change in self.plan.changes) and self._is_restarted
+        is_idle = not self.before.variables["gtid_executed"]
+        with contextlib.ExitStack() as stack:
+            conn = self._answering()
+            if conn is not None:
+                stack.enter_context(conn)
+            if conn is None or (is_different and (is_idle or self.before.has_source)):
+                conn = stack.enter_context(self._restarted())
+                self._set_again(conn, self.before.dynamic - {*NEVER_PERSISTED})
+
+    def put_replication_back(self) -> None:
+        """Restore variables, source and threads. On a primary, this can release commits without acknowledgement."""
+        if not self._is_touched:
+            return
+        with self.connect() as conn:
+            if self.is_copy:
+                by_hand.set_source(conn, None)
+                return
+            if self._source is not None or not self.before.has_source:  # else its source is recorded in a file
+                by_hand.set_source(conn, self._source)
+            was = {change.name: change.old for change in reversed(self.plan.changes) if change.when is When.ONLINE}
+            off = {"rpl_semi_sync_source_enabled": "OFF", "rpl_semi_sync_replica_enabled": "OFF"}
+            by_hand.set_variables(conn, was | off | self._of_replication(exactly=True))
+            if by_hand.read_state(conn).acknowledges != self.before.acknowledges:
+                by_hand.pause_receiver(conn)  # it reads the setting when it connects
+            by_hand.resume_replication(conn, self.before)
+
+    def has_other_generation(self) -> bool:
+        """Whether the old semi-sync plugins have been replaced, and are not back yet."""
+        if not self._is_touched or self.is_copy or not self.plan.replaces_plugins:
+            return False
+        with self.connect() as conn:
+            return not self.before.plugins <= by_hand.loaded_plugins(conn)
+
+    def reopen(self) -> None:
+        """Restore read_only and offline_mode."""
+        if self._is_touched and not self.is_copy:
+            with self.connect() as conn:
+                if not self.before.is_on("super_read_only"):
+                    fencing.allow_writes(conn, only_admins=self.before.is_on("read_only"))
+                if not self.before.is_on("offline_mode"):
+                    fencing.set_online(conn)
+
+    def tidy_up(self) -> None:
+        """Restore the DBA's files and persisted values, and remove raftctl's accounts and plugins."""
+        if not self._is_touched or self.is_copy:
+            return
+        has_own_plugins = not self.has_other_generation()
+        if has_own_plugins:  # the files must name the plugins that mysqld has
+            self._restore_files(lambda file: file.path != self.plan.option_file)
+        with self.connect() as conn:
+            by_hand.persist(conn, {name: self.before.persisted[name] for name in self.plan.unpersist})
+            by_hand.drop_own_accounts(conn, but=self._accounts)
+            if has_own_plugins:
+                by_hand.set_plugins(conn, self.before.plugins, registered=self._registered)
+
+    def _restore_files(self, is_due: Callable[[FileChange], bool]) -> None:
+        for file in filter(is_due, self._written):
+            replace_file(reach(self.host), file.path, file.old)

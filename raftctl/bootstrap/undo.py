@@ -1,0 +1,94 @@
+"""Put the hosts back after a failed bootstrap, and say what state the servers are in."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from typing import Final, TypeVar
+
+from raftctl.bootstrap import formation
+from raftctl.bootstrap.change_over import change_over
+from raftctl.bootstrap.host_plan import HostPlan
+from raftctl.bootstrap.server_change import ServerChange
+from raftctl.bootstrap.set_up import start_units, stop_units, uninstall
+from raftctl.client.waiting import on_all, poll
+from raftctl.errors import RaftctlError
+from raftctl.mysql import by_hand
+from raftctl.mysql.observe import observe
+
+T = TypeVar("T")
+
+_READ_ONLY_SECONDS: Final = 10.0
+_CONNECT_SECONDS: Final = 10.0
+
+
+def put_back(
+    hosts: Sequence[HostPlan], primary: ServerChange, replicas: Sequence[ServerChange], *, may_be_formed: bool
+) -> list[str]:
+    """Remove raftctl from `hosts`, and restore the servers. Return lines that say how far that got.
+
+    `may_be_formed`: the controllers may have taken over. Then the primary is opened only if all of them have stopped
+    before any failover. Otherwise there could be two primaries."""
+    servers, problems = [primary, *replicas], []
+
+    def each(step: Callable[[T], None], items: Sequence[T]) -> None:
+        def attempt(item: T) -> None:
+            try:
+                step(item)
+            except RaftctlError as error:
+                problems.append(f"not put back: {error}")
+
+        on_all(attempt, items)
+
+    if may_be_formed:
+        each(lambda plan: stop_units(plan.host), hosts)
+        each(lambda server: _require_follower(server, primary), replicas)
+        if problems:
+            each(lambda plan: start_units(plan.host), hosts)
+            advice = "the controllers stay in charge: see `raftctl status`, and run the same command again"
+            return [*problems, advice, *map(_state, servers)]
+    each(uninstall, hosts)
+    each(ServerChange.put_options_back, servers)
+    each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
+    each(ServerChange.put_replication_back, [primary])
+    each(lambda _: _plugins_back(primary, replicas), [primary])
+    each(ServerChange.reopen, servers)
+    each(ServerChange.tidy_up, servers)
+    return [*(problems or ["bootstrap has put back what it had changed"]), *map(_state, servers)]
+
+
+def _require_follower(server: ServerChange, primary: ServerChange) -> None:
+    """Raise RaftctlError if a controller has promoted this server."""
+    with server.connect() as conn:
+        seen = observe(conn)
+    with primary.connect() as conn:
+        source = observe(conn)
+    if seen.accepts_writes or not seen.holds <= source.gtid_executed | source.gtid_owned:
+        raise RaftctlError(f"{server.host.name} has taken over from {primary.host.name}")
+
+
+def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:
+    if any(server.has_other_generation() for server in (primary, *replicas)):
+        with primary.connect() as conn:
+            formation.refuse_writes(conn, primary.host.name, timeout=_READ_ONLY_SECONDS)
+            change_over(conn, primary, replicas, back=True)
+
+
+def _state(server: ServerChange) -> str:
+    def read() -> by_hand.RunState | str:
+        with server.connect() as conn:
+            found = by_hand.read_state(conn)
+        return "connecting" if found.receiver == "CONNECTING" else found
+
+    name = server.host.name
+    with contextlib.suppress(RaftctlError):
+        state = poll(read, timeout=_CONNECT_SECONDS)
+        if isinstance(state, str):
+            return f"{name}: cannot connect to its source: see SHOW REPLICA STATUS"
+        words = ["read-only" if state.is_on("read_only") or state.is_on("offline_mode") else "accepts writes"]
+        if state.has_source:
+            words.append("replicates" if state.replicates else "replication is stopped")
+        if server.is_copy:
+            words.append("keeps raftctl's option file, and the data that CLONE has copied")
+        return f"{name}: {', '.join(words)}"
+    return f"{name}: mysqld does not answer"

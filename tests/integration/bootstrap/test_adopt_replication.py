@@ -1,0 +1,194 @@
+"""Hand-made semi-sync replication is adopted under a writer, or put back. Before MySQL 9, it has the old plugins."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import socket
+
+import pytest
+
+from raftctl.bootstrap.checks.finding import failures
+from raftctl.bootstrap.give_back import give_back
+from raftctl.bootstrap.run import bootstrap, examine
+from raftctl.bootstrap.set_up import stop_units
+from raftctl.client.waiting import on_all
+from raftctl.errors import HostError, RaftctlError
+from raftctl.hosts.services import Unit
+from raftctl.inventory.load import load_inventory
+from raftctl.sandbox.dba_files import OptionFile
+from tests.support import hand_made
+from tests.support.program import run_program
+from tests.support.sandboxes import CALM_SETTINGS, mysqld_pid, wait_for_mysqld
+from tests.support.stage import start_servers
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.mysql
+
+VARIABLES = (
+    "'server_id', 'read_only', 'super_read_only', 'offline_mode', 'sync_binlog', 'sync_relay_log', 'binlog_format',"
+    " 'replica_net_timeout', 'replica_parallel_workers', 'binlog_expire_logs_seconds', 'max_connections',"
+    " 'innodb_flush_log_at_trx_commit'"
+)
+
+
+class Site:
+    """db2 is the primary. The replicas know it under another name than the inventory."""
+
+    def __init__(self, sandbox, *, old_plugins):
+        self.sandbox, self.sql = sandbox, hand_made.sandbox_sql(sandbox)
+        self.cluster = load_inventory(sandbox.inventory).cluster()
+        self.names = [host.name for host in self.cluster.hosts if host.has_mysql]
+        self.replicas = [name for name in self.names if name != "db2"]
+        port = self.cluster.host("db2").mysql_port
+        word = "master" if old_plugins else "source"
+        hand_made.replicate(self.sql, "db2", self.replicas, host="localhost", port=port, semi_sync=word)
+        self.sql("db1", "SET GLOBAL max_connections = 321")
+        self.sql("db2", "SET PERSIST innodb_flush_log_at_trx_commit = 2")
+        self.shop = hand_made.Shop("127.0.0.1", port)
+
+    def settings(self):
+        queries = (
+            f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ({VARIABLES}) OR Variable_name LIKE 'rpl_semi%'",
+            "SELECT * FROM performance_schema.persisted_variables ORDER BY 1",
+            "SELECT HOST, PORT, USER, SSL_ALLOWED FROM performance_schema.replication_connection_configuration",
+            "SELECT user, host FROM mysql.user ORDER BY 1, 2",
+            "SELECT name FROM mysql.plugin",
+            "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_LIBRARY IS NOT NULL ORDER BY 1",
+        )
+        return {name: self.sql(name, ";".join(queries)).splitlines() for name in self.names}
+
+    def files(self):
+        patterns = ("*/*.cnf", "*/conf.d/*", "*/controller.yaml", "*/secrets.json")
+        return {path: path.read_bytes() for one in patterns for path in self.sandbox.directory.glob(one)}
+
+    def first_binary_logs(self):
+        return {name: self.sql(name, "SHOW BINARY LOGS").split()[0] for name in self.names}
+
+    def require_working(self):
+        for name in self.replicas:
+            wait_until(lambda name=name: hand_made.replicates(self.sql, name), what=f"{name} replicates")
+        wait_until(lambda: hand_made.acknowledging(self.sql, "db2") >= len(self.replicas), what="acknowledgements")
+        self.shop.wait_for_writes()
+
+    def status(self):
+        return json.loads(run_program("-i", str(self.sandbox.inventory), "-o", "json", "status", timeout=60).stdout)
+
+
+@contextlib.contextmanager
+def site_of(distribution, **shape):
+    old = distribution.version < (9, 0, 0)
+    options = OptionFile(hand_made.OLD_SEMI_SYNC if old else hand_made.SEMI_SYNC)
+    with start_servers(options, settings=CALM_SETTINGS, **shape) as sandbox:
+        site = Site(sandbox, old_plugins=old)
+        with site.shop.writing():
+            yield site
+        site.shop.verify(site.sql, site.names)
+
+
+def pending(site):
+    return {row["name"]: row["mysql"]["restart_pending"] for row in site.status()["members"] if row["mysql"]}
+
+
+@pytest.mark.quick
+def test_it_is_adopted_without_harm(distribution, record_property):
+    with site_of(distribution) as site:
+        pids, logs = {name: mysqld_pid(site.sandbox, name) for name in site.names}, site.first_binary_logs()
+        assert failures(examine(site.cluster)) == []
+        planned = bootstrap(site.cluster, dry_run=True)
+        assert "db2: sync_binlog: 0 -> 1, at once" in planned.changed
+        assert [line.partition(":")[0] for line in planned.changed if "mysqld restarted" in line] == ["db1", "db3"]
+
+        report = bootstrap(site.cluster)
+        site.require_working()
+        record_property("longest pause", site.shop.longest_pause)
+        assert (report.primary, report.changed) == ("db2", planned.changed)
+        assert (mysqld_pid(site.sandbox, "db2"), site.shop.connections) == (pids["db2"], 1)
+        assert site.first_binary_logs() == logs
+        assert not any(hand_made.was_cloned(site.sql, name) for name in site.names)
+        kept = "SELECT @@server_id, @@binlog_expire_logs_seconds, @@replica_parallel_workers, @@sync_binlog"
+        assert [site.sql(name, kept) for name in site.names] == [f"{n}\t5184000\t3\t1" for n in (1, 2, 3)]
+        assert site.sql("db1", "SELECT @@max_connections") == "321"
+        assert pending(site) == {"db1": [], "db2": ["admin_address"], "db3": []}
+        assert bootstrap(site.cluster, dry_run=True).changed == []
+
+
+def test_the_old_primary_is_restarted_after_a_switchover_and_uninstalling_gives_the_values_back(distribution):
+    with site_of(distribution) as site:
+        bootstrap(site.cluster)
+        for target in ("db1", "db2"):
+            done = run_program("-i", str(site.sandbox.inventory), "switchover", "--to", target, "--yes", timeout=120)
+            assert done.returncode == 0, done.stderr
+            changed = bootstrap(site.cluster).changed
+            assert changed[-1:] == (["db2: mysqld restarted for admin_address"] if target == "db1" else [])
+        assert pending(site) == {"db1": [], "db2": [], "db3": []}
+
+        on_all(stop_units, site.cluster.hosts)
+        for name in site.names:
+            config = site.sandbox.directory / name / "controller.yaml"
+            give_back(config, is_primary=name == "db2")
+            config.unlink()
+        site.require_working()
+        given = "SELECT @@sync_binlog, @@rpl_semi_sync_source_timeout, @@innodb_flush_log_at_trx_commit"
+        assert site.sql("db2", f"{given}, @@rpl_semi_sync_source_enabled") == "0\t30000\t2\t1"
+        for name in ("db1", "db2"):
+            before = mysqld_pid(site.sandbox, name)
+            site.sandbox.host(name).services.restart(Unit.MYSQLD, timeout=120)
+            wait_for_mysqld(site.sandbox, name, other_than=before)
+        after_a_start = f"{given}, @@read_only, @@relay_log_recovery"
+        assert site.sql("db1", after_a_start) == "0\t30000\t1\t1\t1"
+        assert site.sql("db2", after_a_start) == "0\t30000\t2\t0\t1"
+        site.require_working()
+
+
+def test_the_only_replica_that_acknowledges_is_not_restarted(distribution):
+    with site_of(distribution, nodes=2, witnesses=1) as site:
+        pids = [mysqld_pid(site.sandbox, name) for name in site.names]
+        bootstrap(site.cluster)
+        site.require_working()
+        assert [mysqld_pid(site.sandbox, name) for name in site.names] == pids
+        assert pending(site) == {"db1": ["admin_address"], "db2": ["admin_address"]}
+
+
+@pytest.mark.timeout(900)
+def test_a_failure_at_any_step_puts_everything_back(distribution):
+    with site_of(distribution) as site, contextlib.ExitStack() as taken:
+        before, pid = (site.settings(), site.files()), mysqld_pid(site.sandbox, "db2")
+
+        def fails(progress, **options):
+            with pytest.raises(RaftctlError) as caught:
+                bootstrap(site.cluster, progress=progress, **options)
+            site.require_working()
+            assert (site.settings(), site.files()) == before, (caught.value, caught.value.__notes__)
+            assert mysqld_pid(site.sandbox, "db2") == pid
+            return caught.value
+
+        def take_admin_port(step):
+            if step == "db1: restarting mysqld":
+                taken.enter_context(socket.create_server(("127.0.0.1", site.sandbox.layout.member("db1").admin_port)))
+
+        error = fails(take_admin_port)
+        assert (type(error), "db1: read-only, replicates" in error.__notes__) == (HostError, True)
+        taken.close()
+
+        def refuse_replicas(step):  # after the logins were proven
+            if step.startswith("initializing "):
+                accounts = "raftctl_repl_db1@'127.0.0.1', raftctl_repl_db3@'127.0.0.1'"
+                site.sql("db2", f"SET sql_log_bin = 0; CREATE USER {accounts} ACCOUNT LOCK")
+
+        assert "db2: accepts writes" in fails(refuse_replicas, timeout=12).__notes__
+
+        failed, last = [], "initializing the cluster with db2 as primary"
+        while last not in failed:
+            count = len(failed)
+
+            def fail_at_a_new_step(step, count=count):
+                is_step = not step.startswith(("waiting:", "checking the hosts", "writing credentials", "putting"))
+                if is_step and step not in failed and len(failed) == count:
+                    failed.append(step)
+                    raise HostError(f"injected at: {step}")
+
+            fails(fail_at_a_new_step)
+        assert len(failed) >= 15, failed
+        assert bootstrap(site.cluster).primary == "db2"
+        site.require_working()
