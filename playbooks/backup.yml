@@ -10,9 +10,10 @@
   hosts: localhost
   connection: local
   gather_facts: false
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars:
-    raftctl_command: [raftctl, -i, "{{ ansible_inventory_sources[0] }}"]
-    raftctl_cluster: "{{ ['-c', cluster] if cluster is defined else [] }}"
+    ansible_become: false
   tasks:
     - name: Read the cluster's status
       ansible.builtin.command:
@@ -42,33 +43,54 @@
   hosts: backup_now
   become: "{{ backup_become | default(true) }}"
   gather_facts: false
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars:
     backup_parent: /var/lib/mysql-files      # mysqld must be allowed to write there (AppArmor, SELinux)
     backup_archives: /var/backups/mysql
     backup_keep: 7                           # archives to keep; older ones are deleted once the new one is complete
-    backup_owner: mysql                      # mysqld's user
+    backup_owner: "{{ mysql_found.user or 'mysql' }}"  # mysqld's user
     backup_as_owner: "{{ ['runuser', '-u', backup_owner, '--'] if backup_become | default(true) else [] }}"
-    backup_step_seconds: 86400               # time limit of each step
-    backup_programs: {mysql: mysql, mysqladmin: mysqladmin, mysqlcheck: mysqlcheck, mysqld: /usr/sbin/mysqld}
+    backup_step_seconds: 86400               # time limit of each long step: copy, check, pack, delete
+    backup_programs: "{{ mysql_found }}"     # the paths of mysql, mysqladmin, mysqlcheck and mysqld
     backup_start_seconds: 300
-    mysql_socket: "{{ raftctl_mysql_socket | default((raftctl.mysql | default({})).socket | default('/run/mysqld/mysqld.sock')) }}"
-    mysql_admin: "{{ (raftctl.mysql | default({})).admin_user | default('root') }}"
-    mysql_login: |  # an option file for MySQL's programs. They read it from stdin, so no process list shows the password
-      [client]
-      {% if mysql_admin_password | default('') != '' %}
-      password={{ mysql_admin_password | string | to_json(ensure_ascii=false) }}
-      {% endif %}
+    backup_mysqld_options: []                # further options for the mysqld on the copy
     copy_socket: "{{ backup_work }}/copy.sock"
-    to_copy: ["--defaults-file=/dev/stdin", "--socket={{ copy_socket }}", "--user={{ mysql_admin }}"]
-  timeout: "{{ backup_step_seconds }}"
+    to_copy: ["--no-defaults", "--host=localhost", "--socket={{ copy_socket }}", "--user={{ mysql_admin }}"]
+    to_member: "{{ [backup_programs.mysql] + mysql_command[1:] + ['--raw'] }}"
+    member: "{{ dict(member_settings.stdout_lines | select('search', '\t') | map('split', '\t', 1)) }}"
+    has_keyring: "{{ 'KEYRING' in member or 'Component_name' in member }}"
+    # What the data was created with: no mysqld starts on it with other values. CLONE puts all files into one directory, so
+    # the copy must not get the member's directories for data, undo and redo files. It would write to the member's files.
+    data_options:
+      - "--lower-case-table-names={{ member.lower_case_table_names | default(0) }}"
+      - "--innodb-page-size={{ member.innodb_page_size | default(16384) }}"
+      - "--innodb-data-file-path={{ member.innodb_data_file_path | default('ibdata1:12M:autoextend') | regex_replace('[^;]*/', '') }}"
+    host_options: "{{ member.items() | selectattr(0, 'in', passed_on) | selectattr(1) | map('join', '=') | map('regex_replace', '^', '--loose-') }}"
+    plugin_options:
+      - "{{ '--plugin-load=' ~ member.FTPARSER if 'FTPARSER' in member else '' }}"
+      - "{{ '--early-plugin-load=' ~ member.KEYRING if 'KEYRING' in member else '' }}"
+      - "{{ '--keyring-file-data=' ~ backup_work ~ '/keyring/keys' if 'keyring_file_data' in member else '' }}"
+      - "{{ '--plugin-dir=' ~ backup_work ~ '/keyring/plugin' if has_keyring | bool else '' }}"
+    copy_options: "{{ data_options + host_options + plugin_options | select | list + backup_mysqld_options }}"
+    passed_on:
+      [basedir, plugin_dir, lc_messages_dir, character_sets_dir, innodb_use_native_aio, mecab_rc_file, keyring_vault_config, keyring_okv_conf_dir]
   tasks:
+    - name: Find MySQL
+      ansible.builtin.import_tasks: tasks/find_mysql.yml
+
+    - name: Log in to MySQL
+      ansible.builtin.import_tasks: tasks/log_in.yml
+      vars:
+        mysql_client: "{{ to_member }}"
+
     - name: Name the backup after the current time
       ansible.builtin.set_fact:
         backup_name: "{{ inventory_hostname }}-{{ now(utc=true, fmt='%Y%m%dT%H%M%SZ') }}"
 
     - name: Set the directory of the copy
       ansible.builtin.set_fact:
-        backup_work: "{{ backup_parent }}/{{ backup_name }}"
+        backup_work: "{{ backup_parent }}/{{ backup_name[-48:] }}"  # the path of a socket has at most 107 bytes
 
     - name: Create the directory for the archives
       ansible.builtin.file:
@@ -76,6 +98,17 @@
         state: directory
         owner: root
         mode: "0700"
+
+    - name: Create the directory for copies, which only packages bring along
+      ansible.builtin.command:
+        argv: [install, -d, -m, "0750", -o, "{{ backup_owner }}", "{{ backup_parent }}"]
+        creates: "{{ backup_parent }}"
+
+    - name: Say how long it may take
+      ansible.builtin.debug:
+        msg: >-
+          Copying, checking and packing print nothing, and may take {{ backup_step_seconds }} s each. To watch them, run
+          `du -sh {{ backup_work }} {{ backup_archives }}` on {{ inventory_hostname }}
 
     - name: Create the directory for the copy
       ansible.builtin.command:
@@ -86,22 +119,46 @@
       block:
         - name: Copy and check
           block:
+            - name: Read the settings that the copy needs
+              ansible.builtin.command:
+                argv: "{{ to_member + ['--execute=' ~ statements] }}"
+                stdin: "{{ mysql_login }}"
+              vars:
+                statements: >-
+                  SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.global_variables WHERE VARIABLE_NAME IN
+                  ('lower_case_table_names', 'innodb_page_size', 'innodb_data_file_path', 'datadir', 'keyring_file_data',
+                  '{{ passed_on | join("', '") }}');
+                  SELECT PLUGIN_TYPE, GROUP_CONCAT(PLUGIN_LIBRARY SEPARATOR ';') FROM information_schema.PLUGINS
+                  WHERE PLUGIN_TYPE IN ('KEYRING', 'FTPARSER') AND PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_LIBRARY IS NOT NULL
+                  GROUP BY PLUGIN_TYPE;
+                  SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status
+                  WHERE STATUS_KEY IN ('Component_name', 'Data_file')
+              no_log: "{{ 'password' in mysql_login }}"
+              register: member_settings
+              changed_when: false
+
             - name: Copy the data directory
               ansible.builtin.command:
-                argv:
-                  - "{{ backup_programs.mysql }}"
-                  - "--defaults-file=/dev/stdin"
-                  - "--socket={{ mysql_socket }}"
-                  - "--user={{ mysql_admin }}"
-                  - -e
-                  - "CLONE LOCAL DATA DIRECTORY = '{{ backup_work }}/data'"
+                argv: "{{ to_member + ['--execute=' ~ statement] }}"
                 stdin: "{{ mysql_login }}"
-              no_log: "{{ 'password' in mysql_login }}"  # Ansible logs stdin
+              vars:
+                statement: CLONE LOCAL DATA DIRECTORY = '{{ backup_work | replace("'", "''") }}/data'
+              no_log: "{{ 'password' in mysql_login }}"
               changed_when: true
+              timeout: "{{ backup_step_seconds }}"
+
+            - name: Give the copy a keyring of its own
+              ansible.builtin.command:
+                argv: "{{ backup_as_owner + ['sh', '-s', '--', backup_work, member.datadir, member.plugin_dir, key_file] }}"
+                stdin: "{{ lookup('file', 'lend_keyring.sh') }}"
+              vars:
+                key_file: "{{ member.keyring_file_data | default(member.Data_file) | default('') }}"
+              changed_when: true
+              when: has_keyring | bool
 
             - name: Start a separate mysqld on the copy, without network
               ansible.builtin.command:
-                argv: "{{ backup_as_owner + [backup_programs.mysqld] + options }}"
+                argv: "{{ backup_as_owner + [backup_programs.mysqld] + options + copy_options }}"
               vars:
                 options:
                   - "--no-defaults"
@@ -112,7 +169,9 @@
                   - "--log-error={{ backup_work }}/copy.log"
                   - "--daemonize"
                   - "--skip-networking"
+                  - "--skip-grant-tables"  # needs no authentication plugin. Only mysqld's user and root reach the socket
                   - "--mysqlx=OFF"
+                  - "--secure-file-priv=NULL"
                   - "--skip-log-bin"
                   - "--skip-replica-start"
                   - "--super-read-only=ON"
@@ -122,8 +181,7 @@
             - name: Check every table
               ansible.builtin.command:
                 argv: "{{ [backup_programs.mysqlcheck] + to_copy + ['--check', '--all-databases', '--silent'] }}"
-                stdin: "{{ mysql_login }}"
-              no_log: "{{ 'password' in mysql_login }}"
+              timeout: "{{ backup_step_seconds }}"
               register: checked
               changed_when: false
               failed_when: checked.rc != 0 or checked.stdout | trim | length > 0
@@ -131,17 +189,27 @@
             - name: Read which transactions it has
               ansible.builtin.command:
                 argv: "{{ [backup_programs.mysql] + to_copy + ['-BNre', 'SELECT @@GLOBAL.gtid_executed'] }}"
-                stdin: "{{ mysql_login }}"
-              no_log: "{{ 'password' in mysql_login }}"
               register: executed
               changed_when: false
+          rescue:
+            - name: Read the log of the separate mysqld
+              ansible.builtin.command:
+                argv: "{{ backup_as_owner + ['grep', '-s', '-m', '20', '-F', '[ERROR]', backup_work + '/copy.log'] }}"
+              register: copy_log
+              changed_when: false
+              failed_when: false
+
+            - name: Say why the backup failed  # no_log hides the error of a task that has the password
+              ansible.builtin.fail:
+                msg: "{{ [cause.msg | default(''), cause.stderr | default(''), copy_log.stdout | default('')] | select | join(' ') }}"
+              vars:
+                cause: "{{ ansible_failed_result }}"
           always:
             - name: Stop the separate mysqld
               ansible.builtin.command:
                 argv: "{{ [backup_programs.mysqladmin] + to_copy + ['shutdown'] }}"
-                stdin: "{{ mysql_login }}"
                 removes: "{{ copy_socket }}"
-              no_log: "{{ 'password' in mysql_login }}"
+              timeout: "{{ backup_start_seconds }}"
               register: ended
               changed_when: ended.rc == 0
               failed_when: false
@@ -151,19 +219,29 @@
             path: "{{ backup_work }}/copy.pid"
             state: absent
             timeout: "{{ backup_start_seconds }}"
+          timeout: "{{ backup_step_seconds }}"
 
         - name: Describe the backup in a file
           ansible.builtin.command:
             argv: "{{ backup_as_owner + ['dd', 'status=none', 'conv=excl', 'of=' + backup_work + '/data/raftctl-backup.json'] }}"
-            stdin: "{{ {'member': inventory_hostname, 'name': backup_name, 'gtid_executed': executed.stdout | replace('\n', '')} | to_nice_json }}"
+            stdin: "{{ description | to_nice_json }}"
+          vars:
+            description:
+              member: "{{ inventory_hostname }}"
+              name: "{{ backup_name }}"
+              gtid_executed: "{{ executed.stdout | replace('\n', '') }}"
+              mysqld_options: "{{ data_options }}"
+              needs_keyring: "{{ has_keyring | bool }}"
           changed_when: true
 
         - name: Pack the copy under a temporary name
           ansible.builtin.command:
-            argv: "{{ into_archive + backup_as_owner + ['tar', '-C', backup_work + '/data', '-cz', '.'] }}"
+            argv: "{{ into_archive + backup_as_owner + ['tar', '-C', backup_work + '/data', '-cz'] + left_out + ['.'] }}"
             creates: "{{ backup_archives }}/{{ backup_name }}.tar.gz"
           vars:
             into_archive: [sh, -c, 'set -C; umask 077; exec "$@" > "$0"', "{{ backup_archives }}/{{ backup_name }}.part"]
+            left_out: [--exclude=./mysqld.my, --exclude=./component_keyring_*.cnf]
+          timeout: "{{ backup_step_seconds }}"
 
         - name: Rename the complete archive
           ansible.builtin.command:
@@ -178,7 +256,8 @@
 
         - name: Remove the copied data
           ansible.builtin.command:
-            argv: "{{ backup_as_owner + ['rm', '-rf', backup_work + '/data'] }}"
+            argv: "{{ backup_as_owner + ['rm', '-rf', backup_work + '/data', backup_work + '/keyring'] }}"
+          timeout: "{{ backup_step_seconds }}"
           changed_when: true
 
     - name: Remove the directory of the copy

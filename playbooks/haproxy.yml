@@ -5,10 +5,13 @@
   hosts: "{{ haproxy_hosts | default('haproxy') }}"
   become: "{{ haproxy_become | default(true) }}"
   gather_facts: false
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars:
     haproxy_package: haproxy                 # "" if it is already installed
     haproxy_service: haproxy.service         # "" if something else starts it
     haproxy_directory: /etc/haproxy
+    haproxy_selinux: true                    # false: leave SELinux's boolean haproxy_connect_any alone
     haproxy_bind: "*"
     haproxy_primary_port: 6446
     haproxy_replicas_port: 6447
@@ -21,7 +24,24 @@
       ansible.builtin.package:
         name: "{{ haproxy_package }}"
         state: present
+      timeout: "{{ package_seconds }}"
       when: haproxy_package | length > 0
+
+    # SELinux lets HAProxy use only the ports of web servers: it could neither listen on its ports nor reach MySQL.
+    - name: Ask SELinux whether HAProxy may use any port
+      ansible.builtin.command:
+        argv: [getsebool, haproxy_connect_any]
+      register: selinux_boolean
+      changed_when: false
+      failed_when: false  # SELinux is disabled or not installed
+      check_mode: false
+      when: haproxy_selinux | bool and haproxy_service | length > 0
+
+    - name: Allow it, also after a reboot
+      ansible.builtin.command:
+        argv: [setsebool, -P, haproxy_connect_any, "on"]
+      changed_when: true
+      when: selinux_boolean.stdout | default('') is search('--> off')
 
     - name: Copy the CA certificate, to verify the controllers
       ansible.builtin.copy:

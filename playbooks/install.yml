@@ -4,41 +4,48 @@
   hosts: "{{ cluster | default('all') }}"
   become: true
   gather_subset: [min]
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars:
     mysql_packages: [mysql-server]
+    mysql_unit: "{{ mysql_service }}"
   tasks:
     - name: Install Python for raftctl
       ansible.builtin.package:
         name: "{{ 'python3' if ansible_facts.python.version.minor >= 11 else 'python3.11' }}"  # beside the default one
         state: present
+      timeout: "{{ package_seconds }}"
 
-    - name: Install MySQL
-      ansible.builtin.package:
-        name: "{{ mysql_packages }}"
-        state: present
-      when: raftctl_role | default('data') != 'witness'
+    - name: Install and start MySQL
+      when: has_mysql
+      block:
+        - name: Install MySQL, time limit in seconds {{ package_seconds }}
+          ansible.builtin.package:
+            name: "{{ mysql_packages }}"
+            state: present
+          timeout: "{{ package_seconds }}"
 
-    - name: Start MySQL now and at boot
-      ansible.builtin.systemd_service:
-        name: "{{ raftctl_mysql_service | default(raftctl.mysql.service | default('mysql.service')) }}"
-        enabled: true
-        state: started
-      when: raftctl_role | default('data') != 'witness'
+        - name: Find MySQL
+          ansible.builtin.import_tasks: tasks/find_mysql.yml
+
+        - name: Start MySQL at boot
+          ansible.builtin.systemd_service:
+            name: "{{ mysql_unit }}"
+            enabled: true
+
+        - name: Start MySQL now
+          ansible.builtin.import_tasks: tasks/change_unit.yml
+          vars:
+            unit_state: started
 
 - name: Set up the cluster
   hosts: localhost
   connection: local
   gather_facts: false
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars:
-    raftctl_command: [raftctl, -i, "{{ ansible_inventory_sources[0] }}"]
-    raftctl_cluster: "{{ ['-c', cluster] if cluster is defined else [] }}"
+    ansible_become: false
   tasks:
     - name: Bootstrap
-      ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['-o', 'json', 'bootstrap', '--yes'] }}"
-      register: bootstrap
-      changed_when: (bootstrap.stdout | from_json).changed | length > 0
-
-    - name: Show what changed
-      ansible.builtin.debug:
-        msg: "{{ (bootstrap.stdout | from_json).changed }}"
+      ansible.builtin.import_tasks: tasks/bootstrap.yml

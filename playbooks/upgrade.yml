@@ -2,18 +2,18 @@
 # Rolling upgrade: the replicas first, then a switchover, then the old primary. It stops at the first failure: run it again to
 # continue. A replica may be newer than its source, but never older. So the old primary comes last, right after the switchover.
 - name: Clean up after an interrupted upgrade
-  hosts: all
+  hosts: "{{ cluster | default('all') }}"
   become: true
   gather_facts: false
   ignore_unreachable: true
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars: &common
     mysql_packages: [mysql-server]
     mysql_package_state: latest
-    mysqld_program: /usr/sbin/mysqld
+    mysqld_program: "{{ mysql_found.mysqld }}"
     script_programs: /usr/local/lib/raftctl-upgrade
-    mysql_unit: "{{ raftctl_mysql_service | default(raftctl.mysql.service | default('mysql.service')) }}"
-    raftctl_command: [raftctl, -i, "{{ ansible_inventory_sources[0] }}"]
-    raftctl_cluster: "{{ ['-c', cluster] if cluster is defined else [] }}"
+    mysql_unit: "{{ mysql_service }}"
   tasks:
     - name: Look for the mark of an unfinished upgrade
       ansible.builtin.stat:
@@ -21,16 +21,24 @@
       register: left
 
     - name: Start MySQL
-      ansible.builtin.systemd_service:
-        name: "{{ mysql_unit }}"
-        state: started
       when: left.stat is defined and left.stat.exists
+      block:
+        - name: Find MySQL
+          ansible.builtin.import_tasks: tasks/find_mysql.yml
+
+        - name: Start MySQL
+          ansible.builtin.import_tasks: tasks/change_unit.yml
+          vars:
+            unit_state: started
 
 - name: Find the replicas and the primary
   hosts: localhost
   connection: local
   gather_facts: false
-  vars: *common
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
+  vars:
+    ansible_become: false
   tasks:
     - name: Wait until the cluster is healthy
       ansible.builtin.include_tasks: tasks/wait_healthy.yml
@@ -57,6 +65,8 @@
   gather_subset: [min]
   serial: 1
   max_fail_percentage: 0
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars: *common
   tasks:
     - name: Upgrade
@@ -67,6 +77,8 @@
   become: true
   gather_facts: true
   gather_subset: [min]
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
   vars: *common
   tasks:
     - name: Check whether the packages would change
@@ -85,7 +97,8 @@
         argv: "{{ raftctl_command + raftctl_cluster + ['switchover', '--yes'] }}"
       delegate_to: localhost
       connection: local
-      become: false
+      vars:
+        ansible_become: false
       when: pending is changed
       changed_when: true
 
@@ -96,13 +109,13 @@
   hosts: localhost
   connection: local
   gather_facts: false
-  vars: *common
+  timeout: "{{ step_seconds }}"
+  vars_files: [vars/common.yml]
+  vars:
+    ansible_become: false
   tasks:
     - name: Wait until the cluster is healthy
       ansible.builtin.include_tasks: tasks/wait_healthy.yml
 
     - name: Install this machine's version of raftctl on the hosts
-      ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['-o', 'json', 'bootstrap', '--yes'] }}"
-      register: bootstrap
-      changed_when: (bootstrap.stdout | from_json).changed | length > 0
+      ansible.builtin.import_tasks: tasks/bootstrap.yml

@@ -25,7 +25,7 @@
 
 - name: Log in to MySQL
   ansible.builtin.command:
-    argv: "{{ mysql_command + ['--execute=SELECT 1'] }}"
+    argv: "{{ mysql_client | default(mysql_command) + ['--execute=SELECT 1'] }}"
     stdin: "{{ mysql_login }}"
   no_log: "{{ 'password' in mysql_login }}"
   register: logged_in
@@ -37,7 +37,7 @@
   ansible.builtin.assert:
     that: logged_in.rc | default(1) == 0
     fail_msg: >-
-      cannot log in as {{ mysql_admin }} at {{ mysql_socket }} with {{ mysql_command[0] }}:
+      cannot log in as {{ mysql_admin }} at {{ mysql_socket }} with {{ mysql_client | default(mysql_command) | first }}:
       {{ logged_in.stderr | default('') or logged_in.msg | default('') }}.
       {{ 'Set the password in RAFTCTL_MYSQL_PASSWORD or mysql.admin_password_file' if 'Access denied' in logged_in.stderr | default('')
          else 'Check that MySQL runs and that its client is installed. raftctl_mysql_socket names another socket' }}

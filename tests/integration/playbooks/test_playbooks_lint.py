@@ -32,6 +32,29 @@ def settings(part: Any, name: str) -> Iterator[Any]:
         yield from settings(inner, name)
 
 
+def test_every_play_has_a_time_limit() -> None:
+    for path in PLAYBOOKS.glob("*.yml"):
+        assert [play["name"] for play in yaml.safe_load(path.read_text()) if "timeout" not in play] == [], path
+
+
+def test_every_task_with_the_password_is_hidden() -> None:
+    """Ansible logs a command's stdin."""
+    commands = 0
+    for path in PLAYBOOKS.rglob("*.yml"):
+        for task in tasks(yaml.safe_load(path.read_text())):
+            if "mysql_login" in str(task.get("ansible.builtin.command")):
+                commands += 1
+                assert task.get("no_log") == "{{ 'password' in mysql_login }}", task["name"]
+    assert commands
+
+
+def tasks(part: Any) -> Iterator[dict[str, Any]]:
+    for one in part if isinstance(part, list) else ():
+        yield one
+        for key in ("tasks", "handlers", "block", "rescue", "always"):
+            yield from tasks(one.get(key))
+
+
 def test_no_password_is_in_an_environment() -> None:
     """Ansible writes the environment into a command line, which every user of the host can read."""
     for path in PLAYBOOKS.rglob("*.yml"):

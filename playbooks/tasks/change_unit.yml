@@ -1,0 +1,39 @@
+---
+# Bring MySQL's unit into `unit_state`: started or stopped. systemd may wait for ever for either, so the playbook asks for the
+# change and then watches it. If the time runs out, systemd goes on: nothing interrupts a crash recovery or a shutdown.
+- name: Tell systemd that MySQL must be {{ unit_state }}
+  ansible.builtin.systemd_service:
+    name: "{{ mysql_unit }}"
+    state: "{{ unit_state }}"
+    no_block: true
+
+- name: Watch the unit
+  when: not ansible_check_mode
+  vars:
+    unit_shown: "{{ dict(unit_watched.stdout_lines | map('split', '=', 1)) }}"
+    unit_settled: "{{ unit_shown.Job | default('') == '' and unit_shown.ActiveState in ['active', 'inactive', 'failed'] }}"
+    unit_loops: "{{ unit_state == 'started' and unit_shown.NRestarts | default(0) | int >= 3 }}"
+  block:
+    - name: Wait until MySQL has {{ unit_state }}
+      ansible.builtin.command:
+        argv: [systemctl, show, "--property=ActiveState,SubState,Job,NRestarts,StatusText", "{{ mysql_unit }}"]
+      register: unit_watched
+      until: unit_watched.rc != 0 or unit_settled | bool or unit_loops | bool
+      retries: "{{ [mysql_wait_seconds | int // 3, 1] | max }}"
+      delay: 3
+      changed_when: false
+      failed_when: unit_watched.rc != 0 or (unit_shown.ActiveState == 'active') != (unit_state == 'started')
+  rescue:
+    - name: Read the unit's journal
+      ansible.builtin.command:
+        argv: [journalctl, --no-pager, --lines=20, "--unit={{ mysql_unit }}"]
+      register: unit_journal
+      changed_when: false
+      failed_when: false
+
+    - name: Say what the unit does
+      ansible.builtin.fail:
+        msg:
+          - "{{ mysql_unit }} has not {{ unit_state }}: {{ unit_watched.stdout_lines | default([]) | join(', ') }}"
+          - MySQL's error log says why. If it only needs more time, wait and run this playbook again, or raise mysql_wait_seconds
+          - "{{ unit_journal.stdout_lines | default([]) }}"

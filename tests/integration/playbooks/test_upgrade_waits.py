@@ -1,0 +1,92 @@
+"""No wait of an upgrade is endless or silent. Each case is a host of one run, with a script for systemctl."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.integration.playbooks.test_shared_tasks import play, script
+
+# What `systemctl show` says after a start.
+STARTED = {
+    "works": "ActiveState=active",
+    "hangs": "ActiveState=activating Job=7 StatusText=recovering",
+    "loops": "ActiveState=activating SubState=auto-restart NRestarts=5",
+    "slow-package": "ActiveState=active",
+    "tarball": "ActiveState=active",
+}
+SYSTEMCTL = """cd "$(dirname "$0")"
+case "$*" in
+  *--value*) ;;
+  *show*) echo LoadState=loaded; printf '%s\\n' $(cat state) ;;
+  *stop*) echo stop >> calls; echo ActiveState=inactive ExecMainCode=1 ExecMainStatus=0 > state ;;
+  *start*) echo start >> calls; echo {} > state ;;
+esac"""
+PACKAGE_MANAGER = """#!/bin/sh
+# WANT_JSON
+case $PATH in */slow-package/wrapper:*) sleep 20 ;; esac
+echo '{"changed": true}'
+"""
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
+    directory = tmp_path_factory.mktemp("upgrade")
+    for name, state in STARTED.items():
+        script(directory / name / "systemctl", SYSTEMCTL.format(state))
+        script(directory / name / "journalctl", "echo from-the-journal")
+        for program in ("dpkg-query", "rpm"):
+            script(directory / name / program, f"exit {int(name == 'tarball')}")
+        (directory / name / "state").write_text("ActiveState=active")
+        (directory / name / "calls").touch()
+    (directory / "library").mkdir()
+    (directory / "library" / "manager").write_text(PACKAGE_MANAGER)
+    hosts = {name: {"ansible_package_use": "manager"} for name in STARTED}
+    variables = {
+        "raftctl_command": ["sh", "-c", f"mkdir {directory}/asked && echo WARNING-lag && exit 1; echo OK"],
+        "mysql_packages": ["mysql-server"],
+        "mysql_package_state": "latest",
+        "mysql_unit": "test.service",
+        "mysqld_program": "/usr/local/mysql/bin/mysqld",
+        "script_programs": "{{ raftctl_dir }}/wrapper",
+        "mysql_wait_seconds": "{{ 3 if inventory_hostname == 'hangs' else 3600 }}",
+        "package_seconds": "{{ 2 if inventory_hostname == 'slow-package' else 3600 }}",
+    }
+    facts = {"setup": {"gather_subset": ["!all", "!min", "env"]}}
+    return directory, play(directory, hosts, [facts, {"set_fact": variables}, "upgrade_member.yml"])
+
+
+def failure(said: str, host: str) -> str:
+    """Return the last one."""
+    return said.rpartition(f"fatal: [{host}]")[2].partition("\n}")[0] if f"fatal: [{host}]" in said else ""
+
+
+def calls(directory: Path, host: str) -> list[str]:
+    return (directory / host / "calls").read_text().split()
+
+
+def test_a_good_host_is_upgraded(run: tuple[Path, str]) -> None:
+    assert (failure(run[1], "works"), calls(run[0], "works")) == ("", ["stop", "start"])
+    assert not (run[0] / "works" / "wrapper").exists()
+
+
+def test_it_shows_why_it_waits_for_the_cluster(run: tuple[Path, str]) -> None:
+    assert "WARNING-lag" in run[1].partition("TASK [Say what the playbook waits for]")[2].partition("TASK [")[0]
+
+
+@pytest.mark.parametrize(("host", "state"), [("hangs", "StatusText=recovering"), ("loops", "NRestarts=5")])
+def test_a_start_that_does_not_end_is_reported(run: tuple[Path, str], host: str, state: str) -> None:
+    assert state in failure(run[1], host)
+    assert "from-the-journal" in failure(run[1], host)
+
+
+def test_a_package_manager_that_still_runs_keeps_the_wrapper_and_the_data(run: tuple[Path, str]) -> None:
+    assert "may still run" in failure(run[1], "slow-package")
+    assert calls(run[0], "slow-package") == ["stop"]
+    assert (run[0] / "slow-package" / "wrapper" / "mysqld").exists()
+
+
+def test_a_mysql_without_a_package_is_left_alone(run: tuple[Path, str]) -> None:
+    assert "no package has" in failure(run[1], "tarball")
+    assert calls(run[0], "tarball") == []
