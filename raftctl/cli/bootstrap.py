@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from raftctl.cli.changes import DryRun, Yes, approved, show_plan
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.progress import shown
-from raftctl.cli.render import line, result
+from raftctl.cli.render import line, result, say_where
 from raftctl.errors import NoQuorumError
 
 if TYPE_CHECKING:
@@ -65,6 +65,7 @@ def show_findings(findings: Sequence[Finding]) -> None:
         if finding.severity != "pass":
             fix = f" ({finding.fix})" if finding.fix else ""
             line(f"{finding.severity}: {finding.host}: {finding.check}: {finding.what}{fix}", file=sys.stderr)
+    say_where(" ".join(finding.fix for finding in findings))
 
 
 def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> None:

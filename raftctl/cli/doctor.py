@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from raftctl.cli.bootstrap import require_any_host
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
-from raftctl.cli.render import Cell, Column, console, emit, table
+from raftctl.cli.render import Cell, Column, console, emit, say_where, table
 from raftctl.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -31,6 +31,7 @@ def doctor(options: Options) -> None:
     findings = examine(cluster, timeout=options.timeout or GATHER_SECONDS)
     if options.output is Output.TABLE:
         _show(findings)
+        say_where(" ".join(finding.fix for finding in findings))
     else:
         emit({"findings": findings}, options.output)
     require_any_host(cluster, findings)

@@ -25,6 +25,7 @@ from raftctl.cli.history import history
 from raftctl.cli.logs import logs
 from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.pause import pause, resume
+from raftctl.cli.playbooks import playbooks
 from raftctl.cli.status import status
 from raftctl.errors import RaftctlError, UsageError
 
@@ -120,6 +121,7 @@ app.command("history")(history)
 app.command("logs")(logs)
 app.command("explain")(explain)
 app.command("doctor")(doctor)
+app.command("playbooks")(playbooks)
 for name, group in {"config": config.app, "member": member.app, "rotate": rotate.app}.items():
     group.callback()(with_options(lambda _: None))
     app.add_typer(group, name=name)

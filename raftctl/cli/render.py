@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TextIO
 
 from raftctl.cli.output import Output
+from raftctl.cli.shipped import locations, with_paths
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.migrations.old_names import with_old_fields
@@ -150,8 +151,14 @@ def fail(error: RaftctlError) -> None:
     line(_one_line(f"{error}{reason}"), "red", label="error: ", file=sys.stderr)
     for note in getattr(error, "__notes__", ()):
         line(_one_line(note), file=sys.stderr)
-    if error.hint:
-        line(_one_line(error.hint), "cyan", label="hint: ", file=sys.stderr)
+    if hint := with_paths(error.hint) or "; ".join(locations(str(error))):
+        line(_one_line(hint), "cyan", label="hint: ", file=sys.stderr)
+
+
+def say_where(text: str) -> None:
+    """Print on stderr where the docs and playbooks are that `text` names. Users may have no source tree."""
+    for location in locations(text):
+        line(location, "cyan", label="note: ", file=sys.stderr)
 
 
 def _one_line(text: str) -> str:

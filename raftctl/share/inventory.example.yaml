@@ -1,0 +1,1 @@
+../../inventory.example.yaml
