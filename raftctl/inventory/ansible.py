@@ -1,8 +1,4 @@
-"""Read an inventory as Ansible does.
-
-raftctl reads a plain YAML file itself: that is fast, needs no Ansible, and errors can name the line.
-`ansible-inventory` reads everything else: INI files, directories, `group_vars` and `host_vars`, dynamic inventories and
-encrypted files."""
+"""Ask Ansible for what only it can read: dynamic inventories, TOML, and files encrypted with Ansible Vault."""
 
 from __future__ import annotations
 
@@ -11,74 +7,79 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Mapping
+import sys
 from pathlib import Path
 from typing import Any, Final
 
 from raftctl.errors import UsageError
-from raftctl.inventory.yaml_file import VaultText, parse_yaml, read_bytes
+from raftctl.inventory.yaml_file import UnsafeText, VaultText
 
-PROGRAM: Final = "ansible-inventory"
 _SECONDS: Final = 60.0  # a dynamic inventory may call a slow cloud API
-_PLAIN: Final = (".yaml", ".yml")
-_VARIABLES: Final = ("group_vars", "host_vars")
-_NOT_PLAIN: Final = re.compile(rb"\A\$ANSIBLE_VAULT|^plugin:", re.MULTILINE)
 
 
-def read_inventory(path: Path) -> Any:
-    """Return the parsed inventory, structured like Ansible's YAML format. Raises UsageError."""
-    data = b"" if path.is_dir() else read_bytes(path)
-    has_variables = any((path.parent / name).is_dir() for name in _VARIABLES)
-    if path.suffix in _PLAIN and not has_variables and _NOT_PLAIN.search(data) is None:
-        return parse_yaml(data, name=str(path))
-    return _document(json.loads(_ask_ansible(path), object_hook=_encrypted))
-
-
-def _document(listed: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert the output of `ansible-inventory --list --export`, which keeps the hosts' variables under `_meta`."""
+def listed(path: Path) -> dict[str, Any]:
+    """Return what `ansible-inventory` finds in `path`, structured like a YAML inventory. Raises UsageError."""
+    output = _run("ansible-inventory", ["--inventory", str(path), "--list", "--export"], path)
+    try:
+        found = json.loads(output, object_hook=_tagged)
+    except ValueError as error:
+        raise UsageError(f"{path}: ansible-inventory printed no JSON: {error}") from None
+    variables = found.pop("_meta")["hostvars"]
     groups = {
         name: {
             "vars": group.get("vars"),
             "children": dict.fromkeys(group.get("children", ())),
             "hosts": dict.fromkeys(group.get("hosts", ())),
         }
-        for name, group in listed.items()
-        if name != "_meta"
+        for name, group in found.items()
     }
-    groups.setdefault("all", {})["hosts"] = listed["_meta"]["hostvars"]
+    groups.setdefault("all", {})["hosts"] = variables
     return groups
 
 
-def _encrypted(value: dict[str, Any]) -> Any:
+def decrypted(path: Path) -> bytes:
+    """Return the content of a file that Ansible Vault has encrypted. Raises UsageError."""
+    return _run("ansible-vault", ["decrypt", "--output", "-", str(path.absolute())], path)
+
+
+def _tagged(value: dict[str, Any]) -> Any:
+    if "__ansible_unsafe" in value:
+        return UnsafeText(value["__ansible_unsafe"])
     return VaultText() if "__ansible_vault" in value else value
 
 
-def _ask_ansible(path: Path) -> bytes:
-    program = shutil.which(PROGRAM)
+def _run(name: str, arguments: list[str], path: Path) -> bytes:
+    program = shutil.which(name) or shutil.which(name, path=Path(sys.executable).parent)
     if program is None:
         raise UsageError(
-            f"{path}: only Ansible can read this inventory, and there is no {PROGRAM} on the PATH",
-            hint="install ansible-core, or use one plain YAML file without group_vars or host_vars beside it",
+            f"{path}: only Ansible can read this file, and there is no {name} on the PATH", hint="install ansible-core"
         )
-    command = [program, "--inventory", str(path), "--list", "--export"]
-    environment = os.environ | {"ANSIBLE_INVENTORY_UNPARSED_FAILED": "true", "ANSIBLE_NOCOLOR": "true"}
     try:
         done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, env=environment, timeout=_SECONDS, check=False
+            [program, *arguments],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            env=os.environ | {"ANSIBLE_INVENTORY_UNPARSED_FAILED": "true", "ANSIBLE_NOCOLOR": "true"},
+            timeout=_SECONDS,
+            check=False,
+            start_new_session=name == "ansible-vault",  # with a terminal, it would ask for the password of each file
         )
     except subprocess.TimeoutExpired:
-        raise UsageError(f"{path}: {PROGRAM} did not finish within {_SECONDS:g} s") from None
-    if done.returncode != 0:
+        raise UsageError(f"{path}: {name} did not finish within {_SECONDS:g} s") from None
+    if done.returncode == 0:
+        return done.stdout
+    if name == "ansible-vault":
         raise UsageError(
-            f"Ansible cannot read {path}: {_reason(done.stderr.decode(errors='replace'))}",
-            hint=f"try `{PROGRAM} -i {path} --list`. If a file is encrypted, set ANSIBLE_VAULT_PASSWORD_FILE",
+            f"{path} is encrypted with Ansible Vault, and Ansible has no password that opens it",
+            hint="set ANSIBLE_VAULT_PASSWORD_FILE, or vault_password_file in ansible.cfg",
         )
-    return done.stdout
+    raise UsageError(
+        f"Ansible cannot read {path}: {_reason(done.stderr.decode(errors='replace'))}",
+        hint=f"try `{name} -i {path} --list`. If a file is encrypted, set ANSIBLE_VAULT_PASSWORD_FILE",
+    )
 
 
 def _reason(stderr: str) -> str:
-    """Return Ansible's first warning or error. Later messages only follow from it.
-
-    Exception: skip the message of the `auto` plugin. That message comes first, but never says what is wrong."""
-    found = re.search(r"(?m)^(?:\[(?:ERROR|WARNING)\]:|ERROR!) *(?!.*'auto' plugin)(.+)", stderr)
+    """Return Ansible's first warning or error. Later messages only follow from it."""
+    found = re.search(r"(?m)^(?:\[(?:ERROR|WARNING)\]:|ERROR!) *(.+)", stderr)
     return found[1] if found else " ".join(stderr.split())[-200:]

@@ -16,12 +16,16 @@ from collections.abc import Collection, Mapping
 from typing import Any, NoReturn, TypeVar
 
 from raftctl.errors import UsageError
+from raftctl.inventory.templates import TEMPLATE
 from raftctl.inventory.yaml_file import VaultText
 
 E = TypeVar("E", bound=enum.StrEnum)
 
 _DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*(ms|s|m|h)")
-_SWITCHES = {"true": True, "yes": True, "false": False, "no": False}
+_SWITCHES = {  # as in Ansible
+    **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
+}
 _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
@@ -100,15 +104,25 @@ class Fields:
         Raises UsageError for values that only Ansible can read."""
         self._known.append(key)
         value = self._values.get(key)
-        if isinstance(value, str) and "{{" in value:
-            self.fault(key, "is a template, which raftctl does not evaluate", hint="write the value itself")
+        if isinstance(value, str) and TEMPLATE.search(value):
+            hint = "write the value itself, or use only {{ VARIABLE }} of the inventory and {{ lookup('env', 'NAME') }}"
+            self.fault(key, "is a template, which raftctl does not evaluate", hint=hint)
         if isinstance(value, VaultText):
             self.fault(
                 key,
                 "is encrypted with Ansible Vault, which raftctl does not decrypt",
                 hint="write this value unencrypted. Pass secrets in an environment variable or a file with mode 0600",
             )
-        return value
+        return (value.strip() or None) if isinstance(value, str) else value
+
+    def first_set(self, *keys: str) -> str:
+        """Return the first of several spellings that has a value, else the last one."""
+        return next((key for key in keys if self.raw(key) is not None), keys[-1])
+
+    @property
+    def known(self) -> list[str]:
+        """The keys that getters have asked for."""
+        return list(dict.fromkeys(self._known))
 
     def text(self, key: str, default: str, *, pattern: str = r"[^\x00-\x1f\x7f]+", form: str = "text") -> str:
         """Return a text that matches `pattern`; `form` describes it in errors.
@@ -130,6 +144,8 @@ class Fields:
         value = self.raw(key)
         if value is None:
             return default
+        if isinstance(value, str) and re.fullmatch(r"[+-]?[0-9]{1,18}", value):
+            value = int(value)
         if not isinstance(value, int) or isinstance(value, bool):
             self.fault(key, f"must be a whole number, not {_kind(value)}")
         if not low <= value <= high:
@@ -143,8 +159,8 @@ class Fields:
         value = self.raw(key)
         if value is None:
             return default
-        if isinstance(value, str):  # an INI inventory has only text
-            value = _SWITCHES.get(value.lower(), value)
+        if isinstance(value, str | int):
+            value = _SWITCHES.get(str(value).lower(), value)
         if not isinstance(value, bool):
             self.fault(key, f"must be true or false, not {_kind(value)}")
         return value
@@ -178,7 +194,7 @@ class Fields:
 
     def done(self, *, refused: Collection[str] = ()) -> None:
         """Raise UsageError for a key that no getter has asked for. The hint never suggests a `refused` key."""
-        valid = [key for key in dict.fromkeys(self._known) if key not in refused]
+        valid = [key for key in self.known if key not in refused]
         for key in self._values:
             if key not in self._known:
                 self.fault(key, "is not a setting", hint=suggestion(key, valid, prefix=self._prefix))

@@ -1,8 +1,9 @@
 """Ansible's groups: their hosts, and which value of a variable wins.
 
-The rules are those of Ansible's inventory guide ("How variables are merged", "Adding ranges of hosts"). A host's own
-variables win over those of its groups. A group wins over its parents, so `all` has the lowest priority. Between two
-groups on the same level, the later name in the alphabet wins. Only one value is used: mappings are not merged."""
+The rules are those of Ansible's guides ("How variables are merged", "Understanding variable precedence"). From weak to
+strong: groups in the inventory, `group_vars`, the host in the inventory, `host_vars`. Among groups, a child wins over
+its parents, then the higher `ansible_group_priority`, then the later name in the alphabet. Mappings are merged only
+with `hash_behaviour = merge`."""
 
 from __future__ import annotations
 
@@ -10,30 +11,29 @@ import itertools
 import math
 import re
 import string
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
 
-from raftctl.inventory.fields import fault, mapping, suggestion
+from raftctl.errors import UsageError
+from raftctl.inventory.fields import Fields, fault, mapping, suggestion
 
 HOSTS_MAX = 1000  # per range: a typing error like db[1:30000000] must not fill the memory
 NESTING_MAX = 50
 
 _RANGE = re.compile(r"\[([^\[\]:]*):([^\[\]:]*)(?::([^\[\]:]*))?\]")
+_WITH_PORT = re.compile(r"(?:\[([^\[\]]*:[^\[\]]*:[^\[\]]*|[\w.-]+)\]|((?:[^:\[\]]|\[[^\]]*\])+)):([0-9]{1,9})")
+_FOR_ANCHORS = ("x-", ".", "_")  # keys that start like this only hold YAML anchors
 _GROUP_KEYS = ("hosts", "children", "vars")
 
 
-class Group(msgspec.Struct):
-    """One group, merged from all its occurrences in the file.
+VariableFiles = Callable[[str, str], Iterable[Mapping[str, Any]]]
+"""Given "group_vars" or "host_vars" and a name, returns the content of its files. Raises UsageError."""
 
-    `depth` is the length of the longest path to it from `all`."""
 
-    name: str
-    depth: int = 0
-    variables: dict[str, Any] = {}
-    children: list[str] = []
-    hosts: dict[str, dict[str, Any]] = {}  # name -> the host's variables in this group
+class OtherFileError(UsageError):
+    """A file of variables cannot be read, and nothing in it shows that it is meant for raftctl."""
 
 
 class Origin(msgspec.Struct, frozen=True):
@@ -43,42 +43,114 @@ class Origin(msgspec.Struct, frozen=True):
     path: tuple[str, ...]
 
 
-class GroupTree:
-    """All groups of an inventory document."""
+class Group(msgspec.Struct):
+    """One group, merged from all its occurrences.
 
-    def __init__(self, document: Any) -> None:
-        """Read the document. Raises UsageError if it is not an inventory."""
-        self.groups: dict[str, Group] = {"all": Group("all")}
+    `depth` is the length of the longest path to it from `all`. `faults` matter only if a cluster uses the group."""
+
+    name: str
+    depth: int = 0
+    priority: int = 1
+    variables: dict[str, Origin] = {}
+    from_files: dict[str, Origin] = {}
+    children: list[str] = []
+    hosts: dict[str, None] = {}
+    faults: list[UsageError] = []
+
+
+class GroupTree:
+    """All groups of an inventory. Call `add` for each document, then `finish`."""
+
+    def __init__(self, *, defaults: Mapping[str, Origin] | None = None, merges: bool = False) -> None:
+        """`defaults` are weaker than all variables. `merges`: Ansible's `hash_behaviour = merge`."""
+        self.groups = {"all": Group("all", children=["ungrouped"]), "ungrouped": Group("ungrouped")}
+        self.warnings: list[str] = []
+        self._defaults = defaults or {}
+        self._merges = merges
+        self._own: dict[str, dict[str, Origin]] = {}  # host -> the variables on its lines
+        self._complete: dict[str, dict[str, Origin]] = {}
+        self._hosts: dict[str, dict[str, None]] = {}
+        self._files: VariableFiles = lambda _kind, _name: ()
         self._seen: set[tuple[str, int]] = set()
-        for name, body in mapping(document, ("the inventory",)).items():
-            self._read(name, body, ())
-            if name != "all" and name not in self.groups["all"].children:
-                self.groups["all"].children.append(name)
+
+    def add(self, document: Any, *, name: str) -> None:
+        """Read a document from the file `name`. Raises UsageError if it is not an inventory."""
+        if document is None:
+            raise UsageError(f"{name} is empty", hint="inventory.example.yaml shows the format")
+        self._seen.clear()
+        for group, body in mapping(document, ("the inventory",)).items():
+            self._read(group, body, ())
+            if group != "all" and group not in self.groups["all"].children:
+                self.groups["all"].children.append(group)
+
+    def finish(self, files: VariableFiles | None = None) -> None:
+        """Work out which hosts each group has, and read `group_vars`. Raises UsageError."""
         self._measure("all", 0, ())
-        self._hosts = {name: self._collect(name) for name in self.groups}
+        named = [group for name, group in self.groups.items() if name not in ("all", "ungrouped")]
+        grouped = {host for group in named for host in group.hosts}
+        self.groups["ungrouped"].hosts = {host: None for host in self._own if host not in grouped}
+        self._hosts = {
+            name: dict.fromkeys(host for below in self._below(name) for host in self.groups[below].hosts)
+            for name in self.groups
+        }
+        self._files = files or self._files
+        for name, group in self.groups.items():
+            try:
+                for variables in self._files("group_vars", name):
+                    self._set(group.from_files, _origins(variables, (name, "vars")))
+            except OtherFileError as error:
+                group.faults.append(error)
+
+    def variables_of_group(self, name: str) -> dict[str, Origin]:
+        """Return the variables that the group itself sets."""
+        result = dict(self.groups[name].variables)
+        self._set(result, self.groups[name].from_files)
+        return result
+
+    def raise_faults(self, clusters: Collection[str]) -> None:
+        """Raise the first fault of a group that concerns one of `clusters`; of any group if there is none.
+
+        The other faults become warnings."""
+        hosts = {host for name in clusters for host in self._hosts[name]}
+        parts = {below for name in clusters for below in self._below(name)}
+        for name, group in self.groups.items():
+            if group.faults and (not clusters or name in parts or hosts & self._hosts[name].keys()):
+                raise group.faults[0]
+            self.warnings += [f"skipped, because no cluster uses the group: {error}" for error in group.faults[:1]]
 
     def hosts_of(self, group: str) -> list[str]:
         """Return the hosts of the group and its subgroups, in the order of the file."""
         return list(self._hosts[group])
 
-    def variables_of(self, host: str) -> dict[str, Origin]:
-        """Return the host's variables, each with the place where its value is defined."""
-        above = [group for name, group in self.groups.items() if host in self._hosts[name]]
-        above.sort(key=lambda group: (group.depth, group.name))
-        result: dict[str, Origin] = {}
-        for group in above:
-            result |= {key: Origin(value, (group.name, "vars")) for key, value in group.variables.items()}
-        for group in above:
-            own = group.hosts.get(host, {})
-            result |= {key: Origin(value, (group.name, host)) for key, value in own.items()}
-        return result
+    def variables_of(self, host: str) -> Mapping[str, Origin]:
+        """Return the host's variables, each with the place where its value is defined. Raises UsageError."""
+        if host not in self._complete:
+            above = [group for name, group in self.groups.items() if host in self._hosts[name]]
+            above.sort(key=lambda group: (group.depth, group.priority, group.name))
+            result = dict(self._defaults)
+            for layer in (*(group.variables for group in above), *(group.from_files for group in above)):
+                self._set(result, layer)
+            self._set(result, self._own[host])
+            for variables in self._files("host_vars", host):
+                self._set(result, _origins(variables, ("host_vars", host)))
+            self._complete[host] = result
+        return self._complete[host]
 
-    def _collect(self, group: str) -> dict[str, None]:
-        """Return the hosts of the group and of all groups below it, level by level."""
+    def _set(self, variables: dict[str, Origin], stronger: Mapping[str, Origin]) -> None:
+        for name, new in stronger.items():
+            old = variables.get(name)
+            if old is not None and self._merges:
+                new = Origin(_merged(old.value, new.value), new.path)
+            elif old is not None and name == "raftctl" and old.value and old.value != new.value:
+                self.warnings.append(f"{' -> '.join(new.path)} -> raftctl: is set twice, and only one of them counts")
+            variables[name] = new
+
+    def _below(self, group: str) -> list[str]:
+        """Return the group and all groups below it, level by level."""
         names = [group]
         for name in names:  # the list grows meanwhile
             names += [child for child in self.groups[name].children if child not in names]
-        return dict.fromkeys(host for name in names for host in self.groups[name].hosts)
+        return names
 
     def _read(self, name: str, body: Any, above: tuple[str, ...]) -> None:
         path = (*above, name)
@@ -86,23 +158,43 @@ class GroupTree:
         if (name, id(body)) in self._seen:  # a YAML alias: read it only once
             return
         self._seen.add((name, id(body)))
-        sections = mapping(body, path)
-        for key in sections:
-            if key not in _GROUP_KEYS:
-                fault(
-                    (*path, key),
-                    "is not a section of a group",
-                    hint=suggestion(key, _GROUP_KEYS) + " (variables go under vars)",
+        try:
+            sections = mapping(body, path)
+        except UsageError as error:
+            group.faults += [] if name.startswith(_FOR_ANCHORS) else [error]
+            return
+        for key, content in sections.items():
+            if key == "vars":
+                variables = dict(mapping(content, (*path, key)))
+                priority = Fields(variables, (*path, key))
+                group.priority = priority.integer(
+                    "ansible_group_priority", group.priority, low=-(1 << 63), high=1 << 63
                 )
-        group.variables.update(mapping(sections.get("vars"), (*path, "vars")))
-        for pattern, own in _named(sections.get("hosts"), (*path, "hosts")).items():
-            variables = mapping(own, (*path, pattern))
-            for host in expand(pattern, (*path, "hosts")):
-                group.hosts.setdefault(host, {}).update(variables)
-        for child, child_body in _named(sections.get("children"), (*path, "children")).items():
-            if child not in group.children:
-                group.children.append(child)
-            self._read(child, child_body, path)
+                self._set(group.variables, _origins(variables, (name, key)))
+            elif key == "hosts":
+                for pattern, own in _named(content, (*path, key)).items():
+                    self._read_hosts(group, pattern, mapping(own, (*path, pattern)), (*path, key))
+            elif key == "children":
+                for child, child_body in _named(content, (*path, key)).items():
+                    if child not in group.children:
+                        group.children.append(child)
+                    self._read(child, child_body, path)
+            elif not key.startswith(_FOR_ANCHORS) and not name.startswith(_FOR_ANCHORS):
+                hint = suggestion(key, _GROUP_KEYS) + " (variables go under vars)"
+                group.faults.append(UsageError(f"{' -> '.join((*path, key))}: is not a section of a group", hint=hint))
+                is_cluster = key == "raftctl" or (isinstance(content, Mapping) and "raftctl" in content)
+                if is_cluster and ("hosts" in sections or "children" in sections):
+                    raise group.faults[-1]
+
+    def _read_hosts(self, group: Group, pattern: str, variables: Mapping[str, Any], path: tuple[str, ...]) -> None:
+        """Add the hosts of a pattern. As in Ansible, `host:port` counts only where a host occurs first."""
+        port = {}
+        if found := _WITH_PORT.fullmatch(pattern):
+            pattern, port = found[1] or found[2], {"ansible_port": int(found[3])}
+        for host in expand(pattern, path):
+            group.hosts[host] = None
+            own = self._own.setdefault(host, _origins(port, (group.name, host)))
+            self._set(own, _origins(variables, (group.name, host)))
 
     def _measure(self, name: str, depth: int, above: tuple[str, ...]) -> None:
         """Set the depth of the group and of all groups below it, and refuse cycles.
@@ -118,6 +210,16 @@ class GroupTree:
         group.depth = depth
         for child in group.children:
             self._measure(child, depth + 1, (*above, name))
+
+
+def _origins(variables: Mapping[str, Any], path: tuple[str, ...]) -> dict[str, Origin]:
+    return {name: Origin(value, path) for name, value in variables.items()}
+
+
+def _merged(weak: Any, strong: Any) -> Any:
+    if not isinstance(weak, Mapping) or not isinstance(strong, Mapping):
+        return strong
+    return {**weak, **{key: _merged(weak.get(key), value) for key, value in strong.items()}}
 
 
 def _named(value: Any, path: tuple[str, ...]) -> Mapping[str, Any]:

@@ -6,7 +6,6 @@ import contextlib
 import ipaddress
 import os
 import re
-import stat
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -18,20 +17,23 @@ from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
 from raftctl.cluster.state import Engine, MemberRole, Settings
 from raftctl.errors import UsageError
-from raftctl.inventory import model, relations
-from raftctl.inventory.ansible import read_inventory
+from raftctl.inventory import mistakes, model, relations
+from raftctl.inventory.ansible_config import is_safe
 from raftctl.inventory.fields import Fields, fault, format_duration, mapping, suggestion
 from raftctl.inventory.group_settings import CHANGEABLE, group_settings, refuse_group_setting
-from raftctl.inventory.groups import GroupTree
+from raftctl.inventory.groups import GroupTree, Origin
 from raftctl.inventory.model import (
     AdminLogin,
     ClusterInventory,
     ConnectionType,
     Inventory,
     InventoryHost,
+    SSHAccess,
     data_names,
 )
+from raftctl.inventory.sources import read_inventory
 from raftctl.inventory.ssh_access import ssh_access
+from raftctl.inventory.templates import filled
 from raftctl.inventory.yaml_file import parse_yaml
 
 ELECTION_TIMEOUT_MIN = 0.05  # seconds; with less, normal pauses of a machine look like a dead leader
@@ -48,6 +50,7 @@ GROUP_SETTINGS = {f"group.{name}": f"group_{name}" for name in CHANGEABLE}  # on
 
 _CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
+_CONNECTIONS = re.compile(r"(?:ansible\.(?:builtin|legacy)\.)?(local|ssh|smart|paramiko|paramiko_ssh)")
 _HOOKS = ("after_promote", "fence")
 
 
@@ -76,7 +79,7 @@ def find_inventory(
     for path in usual:
         with contextlib.suppress(OSError):  # a file that this user may not read does not count
             if path.is_file():
-                if path != usual[0] or _is_safe(path):
+                if path != usual[0] or is_safe(path):
                     return path
                 ignored(path)
                 raise UsageError(
@@ -86,20 +89,6 @@ def find_inventory(
     raise UsageError(
         f"there is no inventory: looked for {', '.join(map(str, usual))}",
         hint="name one with -i FILE or RAFTCTL_INVENTORY; inventory.example.yaml shows the format",
-    )
-
-
-def _is_safe(path: Path) -> bool:
-    """Whether the file is safe to use. Always true unless this process runs as root.
-
-    An inventory can name commands, such as a ProxyCommand, which would run as root. The file is safe if only root and
-    the user who called sudo can change the file and its directory. Raises OSError."""
-    users, groups = ({0, int(os.environ.get(name) or 0)} for name in ("SUDO_UID", "SUDO_GID"))
-    return os.geteuid() != 0 or all(
-        found.st_uid in users
-        and not found.st_mode & stat.S_IWOTH
-        and (found.st_gid in groups or not found.st_mode & stat.S_IWGRP)
-        for found in (path.parent.stat(), path.stat())
     )
 
 
@@ -115,23 +104,71 @@ def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Invento
     """Read and check an inventory like `load_inventory`, but from bytes.
 
     `path` names the file in errors. Raises UsageError."""
-    return inventory_from(parse_yaml(data, name=str(path)), Path(path))
+    tree = GroupTree()
+    tree.add(parse_yaml(data, name=str(path)), name=str(path))
+    tree.finish()
+    return inventory_from(tree, Path(path))
 
 
-def inventory_from(document: Any, path: Path) -> Inventory:
-    """Build the model from the YAML document read from `path`. Raises UsageError."""
-    if document is None:
-        raise UsageError(f"{path} is empty", hint="inventory.example.yaml shows the format")
-    tree = GroupTree(document)
-    names = [name for name, group in tree.groups.items() if "raftctl" in group.variables]
+def inventory_from(tree: GroupTree, path: Path) -> Inventory:
+    """Build the model from the groups read from `path`. Raises UsageError."""
+    names = [name for name in tree.groups if "raftctl" in tree.variables_of_group(name)]
+    tree.raise_faults(names)
+    near = [
+        f"{name} -> vars -> {variable}: did you mean raftctl?"
+        for name in tree.groups
+        for variable in tree.variables_of_group(name)
+        if name not in names and "_" not in variable[5:] and mistakes.resembles_raftctl(variable)
+    ]
     if not names:
         raise UsageError(
             f"{path} contains no cluster: no group has `raftctl:` in its vars",
-            hint="inventory.example.yaml shows the format",
+            hint=near[0] if near else "inventory.example.yaml shows the format; in INI: raftctl={} under [GROUP:vars]",
         )
-    clusters = {name: _cluster(name, tree, path) for name in names}
+    clusters, warnings = {}, near
+    for name in names:
+        clusters[name], doubts = _checked_cluster(name, tree, path)
+        warnings += doubts
     relations.check(clusters)
-    return Inventory(path=path, clusters=clusters)
+    return Inventory(path=path, clusters=clusters, warnings=tuple(dict.fromkeys([*tree.warnings, *warnings])))
+
+
+def _checked_cluster(name: str, tree: GroupTree, path: Path) -> tuple[ClusterInventory, list[str]]:
+    """Return the cluster, and warnings about the variables of its hosts. Raises UsageError."""
+    section = _section(name, tree, path)
+    top = Fields(section or {}, (name, "raftctl"))
+    cluster = _cluster(name, tree, path, top)
+    warnings: list[str] = []
+    beside: dict[str, Origin] = {}
+    for host in cluster.hosts:
+        variables = tree.variables_of(host.name)
+        warnings += mistakes.without_effect(variables)
+        beside |= {key: origin for key, origin in variables.items() if key in top.known}
+    warnings += mistakes.misplaced(
+        cluster, section, beside, lambda other: _cluster(name, tree, path, Fields(other, (name, "raftctl")))
+    )
+    return cluster, warnings
+
+
+def _section(cluster: str, tree: GroupTree, path: Path) -> Mapping[str, Any] | None:
+    """Return the cluster's `raftctl` with its templates filled in, None if nothing follows the key."""
+    where = (cluster, "raftctl")
+    written = tree.variables_of_group(cluster)["raftctl"].value
+    if isinstance(written, str) and re.match(r"\s*(\{(?![{%#])|$)", written):  # JSON in an INI file is only text
+        written = parse_yaml(written.encode(), name=" -> ".join(where))
+    first, *others = [filled(written, _values(host, tree, path)) for host in tree.hosts_of(cluster)] or [written]
+    if first != written and any(other != first for other in others):
+        fault(where, "has a template that gives different values for the cluster's hosts")
+    Fields({"raftctl": first}, (cluster,)).raw("raftctl")  # refuses what only Ansible can read
+    return None if first is None else mapping(first, where)
+
+
+def _values(host: str, tree: GroupTree, path: Path) -> dict[str, Any]:
+    """Return the variables that the host's templates can use."""
+    is_address = re.fullmatch(r"[0-9.]+|.*:.*", host)
+    values = {variable: origin.value for variable, origin in tree.variables_of(host).items()}
+    values |= {"inventory_hostname": host, "inventory_hostname_short": host if is_address else host.partition(".")[0]}
+    return values | {"inventory_dir": os.path.abspath(path if path.is_dir() else path.parent)}  # noqa: PTH100
 
 
 _TIMES = ("raft.election_timeout", "raft.heartbeat_interval")
@@ -142,19 +179,20 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     """Apply `changes` to the `running` settings. Raises UsageError if the result is invalid.
 
     `changes` uses the names of the inventory (`failover.cooldown: 30s`). `path` is the inventory file."""
-    tree = GroupTree(read_inventory(path))
+    tree = read_inventory(path)
     where = (cluster, "raftctl")
-    section = dict(mapping(tree.groups[cluster].variables["raftctl"], where))
-    engine = _cluster(cluster, tree, path).engine
+    section = dict(_section(cluster, tree, path) or {})
+    engine = _cluster(cluster, tree, path, Fields(section, where)).engine
     known = _changeable(engine)
     for name, value in {**as_written(running, engine), **changes}.items():
         if name not in known:
             refuse_group_setting(where, name)
             hint = _TIMES_HINT if name in _TIMES else suggestion(name, known)
             fault((*where, *name.split(".")), "is not a setting that can change while the cluster runs", hint=hint)
+        if value == "":
+            fault((*where, *name.split(".")), "has no value")
         _put(section, name, value, where)
-    tree.groups[cluster].variables["raftctl"] = section
-    checked = _cluster(cluster, tree, path)
+    checked = _cluster(cluster, tree, path, Fields(section, where))
     relations.check({cluster: checked})
     return msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
 
@@ -177,11 +215,9 @@ def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[st
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
 
 
-def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
+def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInventory:
     if _CLUSTER_NAME.fullmatch(name) is None:
         fault((name,), "a cluster name must have 1 to 64 characters: letters, digits, '-', '_' or '.'")
-    where = (name, "raftctl")
-    top = Fields(mapping(tree.groups[name].variables["raftctl"], where), where)
     mysql = top.section("mysql")
     mysql_port = mysql.port("port", model.MYSQL_PORT)
     mysql_socket = mysql.absolute_path("socket", model.MYSQL_SOCKET)
@@ -194,7 +230,7 @@ def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
     raft, failover = top.section("raft"), top.section("failover")
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
     hosts = tuple(
-        _host(host, name, tree, mysql_port=mysql_port, mysql_socket=mysql_socket, mysql_service=mysql_service)
+        _host(host, name, tree, path, mysql_port=mysql_port, mysql_socket=mysql_socket, mysql_service=mysql_service)
         for host in tree.hosts_of(name)
     )
     engine = top.choice("engine", Engine.SEMI_SYNC)
@@ -238,28 +274,30 @@ def _cluster(name: str, tree: GroupTree, path: Path) -> ClusterInventory:
 
 
 def _host(
-    name: str, cluster: str, tree: GroupTree, *, mysql_port: int, mysql_socket: str, mysql_service: str
+    name: str, cluster: str, tree: GroupTree, path: Path, *, mysql_port: int, mysql_socket: str, mysql_service: str
 ) -> InventoryHost:
     if not is_valid(name):
         fault((cluster, name), f"a host name must be {NAME_RULE}")
     variables = tree.variables_of(name)
-    for variable, origin in variables.items():
-        if variable == "raftctl" and origin.path[-1] == name:
-            fault((*origin.path, "raftctl"), "cannot be set on a host", hint="set it in the vars of a group")
-        if variable.startswith("raftctl") and variable != "raftctl" and variable[7] != "_":
-            fault((*origin.path, variable), "is not a setting: raftctl's settings start with raftctl_")
-    values = {variable: origin.value for variable, origin in variables.items()}
+    known = _values(name, tree, path)
+    values = {
+        variable: filled(value, known)
+        for variable, value in known.items()
+        if variable.startswith(("ansible_", "raftctl_")) and variable not in mistakes.PLAYBOOK_VARIABLES
+    }
     # The path in an error names the cluster, unless the value is defined in the vars of another group.
     origins = {
         variable: (cluster, name) if origin.path[-1] == name else origin.path for variable, origin in variables.items()
     }
     ansible = Fields(values, (cluster, name), prefix="ansible_", origins=origins)
     own = Fields(values, (cluster, name), prefix="raftctl_", origins=origins)
-    ssh = ssh_access(ansible, _address(ansible, "host", name))
+    connection = _connection(ansible)
+    target = _address(ansible, ansible.first_set("ssh_host", "host"), name)
+    ssh = ssh_access(ansible, target) if connection is ConnectionType.SSH else SSHAccess(host=target)
     host = InventoryHost(
         name=name,
         role=own.choice("role", MemberRole.DATA),
-        connection=ansible.choice("connection", ConnectionType.SSH),
+        connection=connection,
         ssh=ssh,
         address=_address(own, "address", ssh.host),
         mysql_port=own.port("mysql_port", mysql_port),
@@ -273,8 +311,16 @@ def _host(
         priority=own.integer("priority", 0, low=-PRIORITY_MAX, high=PRIORITY_MAX),
         python=_python(ansible),
     )
+    mistakes.check_names(name, variables, own.known)
     own.done()
     return host
+
+
+def _connection(ansible: Fields) -> ConnectionType:
+    plugin = ansible.raw("connection")
+    if isinstance(plugin, str) and (found := _CONNECTIONS.fullmatch(plugin)):
+        return ConnectionType.LOCAL if found[1] == "local" else ConnectionType.SSH
+    return ansible.choice("connection", ConnectionType.SSH)
 
 
 def _service(fields: Fields, key: str, default: str) -> str:
@@ -286,7 +332,7 @@ def _service(fields: Fields, key: str, default: str) -> str:
 def _python(ansible: Fields) -> str:
     """Return `ansible_python_interpreter`, or python3 for Ansible's `auto*` values."""
     name = ansible.text("python_interpreter", model.PYTHON)
-    return model.PYTHON if name.startswith("auto") else name
+    return model.PYTHON if name.startswith("auto") else name.removeprefix("/usr/bin/env ")
 
 
 def _address(fields: Fields, key: str, default: str) -> str:

@@ -14,6 +14,7 @@ from raftctl.cluster.names import full_name
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
 
+SSH_PORT = 22
 MYSQL_PORT = 3306
 RAFT_PORT = 8007
 API_PORT = 8008
@@ -36,16 +37,18 @@ class SSHAccess(msgspec.Struct, frozen=True, kw_only=True):
 
     If a field is "" or `port` is 22, the value comes from the user's SSH configuration. `jump`: as for `ssh -J`.
     `proxy_command`: as ssh's ProxyCommand. `known_hosts`: file names, separated by spaces. `config_file`: read instead
-    of ~/.ssh/config and the system's SSH configuration. `become`: run commands with sudo, unless the user is root."""
+    of ~/.ssh/config and the system's SSH configuration. `options`: further options, as for `ssh -o`; port 22 is among
+    them if the inventory insists on it. `become`: run commands with sudo, unless the user is root."""
 
     host: str
-    port: int = 22
+    port: int = SSH_PORT
     user: str = ""
     key_file: str = ""
     jump: str = ""
     proxy_command: str = ""
     known_hosts: str = ""
     config_file: str = ""
+    options: tuple[tuple[str, str], ...] = ()
     become: bool = True
 
 
@@ -140,10 +143,11 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
-    """An inventory file with at least one cluster."""
+    """An inventory file with at least one cluster. `warnings`: what looks wrong, but may be meant for others."""
 
     path: Path
     clusters: dict[str, ClusterInventory]
+    warnings: tuple[str, ...] = ()
 
     def cluster(self, name: str | None = None) -> ClusterInventory:
         """Return the named cluster, or the only one if `name` is None.

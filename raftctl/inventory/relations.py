@@ -30,7 +30,12 @@ def _check_one_cluster_each(clusters: Mapping[str, ClusterInventory]) -> None:
     for cluster in clusters.values():
         for host in cluster.hosts:
             if host.name in owner:
-                fault((cluster.name, host.name), f"is also a member of {owner[host.name]}; keep it in one cluster")
+                hint = "each group with `raftctl:` in its vars is a cluster, with the hosts of its child groups"
+                fault(
+                    (cluster.name, host.name),
+                    f"is also a member of {owner[host.name]}; keep it in one cluster",
+                    hint=hint,
+                )
             owner[host.name] = cluster.name
 
 

@@ -23,10 +23,20 @@ class VaultText:
         return "<encrypted by Ansible Vault>"
 
 
+class UnsafeText(str):
+    """Text that Ansible does not evaluate as a template (`!unsafe`)."""
+
+    __slots__ = ()
+
+
 class _Loader(yaml.SafeLoader):
     """PyYAML's loader in pure Python: deep nesting raises RecursionError.
 
     With the faster loader of libyaml, deep nesting would crash the process."""
+
+
+class _LenientLoader(_Loader):
+    """Keeps the last of two equal keys, as Ansible does."""
 
 
 def _mapping(loader: _Loader, node: yaml.MappingNode) -> dict[Any, Any]:
@@ -38,7 +48,7 @@ def _mapping(loader: _Loader, node: yaml.MappingNode) -> dict[Any, Any]:
         if not isinstance(key, Hashable):
             raise yaml.constructor.ConstructorError(None, None, "a key must be text", key_node.start_mark)
         written_here = node.start_mark.index <= key_node.start_mark.index < node.end_mark.index
-        if written_here and key in own_keys:
+        if written_here and key in own_keys and not isinstance(loader, _LenientLoader):
             raise yaml.constructor.ConstructorError(
                 None, None, f"the key {key!r} is defined twice", key_node.start_mark
             )
@@ -48,16 +58,21 @@ def _mapping(loader: _Loader, node: yaml.MappingNode) -> dict[Any, Any]:
     return result
 
 
-def _text(loader: _Loader, node: yaml.ScalarNode) -> str:
-    return str(loader.construct_scalar(node))
+def _unsafe(loader: _Loader, node: Any) -> Any:
+    if not isinstance(node, yaml.ScalarNode):
+        return (
+            _mapping(loader, node) if isinstance(node, yaml.MappingNode) else loader.construct_sequence(node, deep=True)
+        )
+    return UnsafeText(loader.construct_scalar(node))
 
 
 _Loader.add_constructor("tag:yaml.org,2002:map", _mapping)
-_Loader.add_constructor("!unsafe", _text)  # in Ansible: "contains no template"
+_Loader.add_constructor("!unsafe", _unsafe)
+_Loader.add_constructor("!vault-encrypted", lambda _loader, _node: VaultText())
 _Loader.add_constructor("!vault", lambda _loader, _node: VaultText())
-# No setting is a date, so `2026-01-01` stays a string.
+# No setting is a date, so `2026-01-01` stays a string. So does a single `=`.
 _Loader.yaml_implicit_resolvers = {
-    first: [(tag, pattern) for tag, pattern in resolvers if not tag.endswith(":timestamp")]
+    first: [(tag, pattern) for tag, pattern in resolvers if not tag.endswith((":timestamp", ":value"))]
     for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
 }
 
@@ -71,14 +86,14 @@ def read_bytes(path: Path) -> bytes:
         raise UsageError(f"cannot read {path}: {error.strerror or error}", hint=hint) from None
 
 
-def parse_yaml(data: bytes, *, name: str) -> Any:
+def parse_yaml(data: bytes, *, name: str, repeats: bool = False) -> Any:
     """Return the document in `data`, None if it is empty.
 
-    `name` is the file name for errors. Raises UsageError, with the line if known."""
+    `name` is the file name for errors. `repeats`: allow repeated keys. Raises UsageError, with the line if known."""
     if len(data) > SIZE_MAX:
         raise UsageError(f"{name} is larger than {SIZE_MAX // 1024} KiB")
     try:
-        return yaml.load(data.decode(), Loader=_Loader)  # noqa: S506  (a SafeLoader)
+        return yaml.load(data.decode(), Loader=_LenientLoader if repeats else _Loader)  # noqa: S506  (a SafeLoader)
     except UnicodeDecodeError as error:
         raise UsageError(f"{name} is not UTF-8 text (byte {error.start})") from None
     except yaml.MarkedYAMLError as error:

@@ -1,0 +1,142 @@
+"""Find and read the files of an inventory as Ansible does.
+
+raftctl reads YAML, JSON, INI, directories, `group_vars` and `host_vars` itself: that is fast, needs no Ansible, and
+errors can name the line. `raftctl.inventory.ansible` reads the rest."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import functools
+import json
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from raftctl.errors import UsageError
+from raftctl.inventory import ansible
+from raftctl.inventory.ansible_config import HASH_BEHAVIOUR, configured
+from raftctl.inventory.fields import mapping
+from raftctl.inventory.groups import GroupTree, OtherFileError
+from raftctl.inventory.ini_file import SECTION, parse_ini
+from raftctl.inventory.yaml_file import parse_yaml, read_bytes
+
+_YAML: Final = (".yml", ".yaml", ".json")  # in the order in which Ansible looks for them
+_NO_SOURCE: Final = re.compile(
+    r"\..*|group_vars|host_vars|vars_plugins|.*(~|\.(pyc|pyo|swp|bak|rpm|md|txt|rst|orig|cfg|retry))"
+)
+_STARTS_LIKE_YAML: Final = re.compile(r"---|%YAML|\{|[^\s=]+\s*:(\s|$)")
+_DEPTH_MAX: Final = 20  # of directories: a symbolic link may form a loop
+
+
+def read_inventory(path: Path) -> GroupTree:
+    """Read a file or directory, the variables beside it, and Ansible's configuration. Raises UsageError."""
+    defaults = configured()
+    behaviour = defaults.pop(HASH_BEHAVIOUR, None)
+    tree = GroupTree(defaults=defaults, merges=behaviour is not None and behaviour.value == "merge")
+    is_directory = path.is_dir()
+    for source in _sources(path):
+        data = read_bytes(source)
+        try:
+            documents = _documents(source, data, frozenset(tree.groups))
+        except UsageError as error:
+            if not is_directory or source.suffix in (*_YAML, ".ini") or re.search(rb"(?i)raftctl|ansible|^#!", data):
+                raise
+            tree.warnings.append(f"skipped a file that is no inventory: {error}")
+            continue
+        for document in documents:
+            if document is not None or not is_directory:
+                tree.add(document, name=str(source))
+    tree.finish(functools.partial(_variables, path if is_directory else path.parent))
+    return tree
+
+
+def _sources(path: Path, depth: int = 0) -> Iterator[Path]:
+    if not path.is_dir():
+        yield path
+        return
+    for entry in _entries(path, depth):
+        if not _NO_SOURCE.fullmatch(entry.name) and (entry.is_dir() or entry.is_file()):
+            yield from _sources(entry, depth + 1)
+
+
+def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
+    """Return the content of one source. Its first line decides between YAML and INI, if the suffix does not."""
+    if path.suffix == ".toml" or (data.startswith((b"#!", b"\x7fELF")) and os.access(path, os.X_OK)):
+        return [ansible.listed(path)]
+    data = _plain(path, data)
+    text = data.decode(errors="replace")
+    first = next((line for line in map(str.strip, text.splitlines()) if line and line[0] not in "#;"), "")
+    if not SECTION.fullmatch(first) and (path.suffix in _YAML or not first or _STARTS_LIKE_YAML.match(first)):
+        document = _structure(path, data) if first else None
+        is_plugin = isinstance(document, Mapping) and isinstance(document.get("plugin"), str)
+        return [ansible.listed(path) if is_plugin else document]
+    return parse_ini(text, name=str(path), known=groups)
+
+
+def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
+    """Yield the content of each file that `group_vars` or `host_vars` (`kind`) has for `name`."""
+    places = (base / kind / f"{name}{suffix}" for suffix in ("", *_YAML))
+    found = next((place for place in places if os.access(place, os.F_OK)), None)
+    if found is None and (base / kind).is_dir() and not os.access(base / kind, os.X_OK):
+        raise UsageError(f"cannot read {base / kind}", hint="run this as a user that may read the directory")
+    for path in _variable_files(found) if found and "/" not in name else ():
+        data = b""
+        try:
+            data = _plain(path, read_bytes(path))
+            yield mapping(_structure(path, data, repeats=b"raftctl" not in data), (str(path),))
+        except UsageError as error:
+            if b"raftctl" in data:
+                raise
+            raise OtherFileError(str(error), hint=error.hint) from None
+
+
+def _variable_files(path: Path, depth: int = 0) -> Iterator[Path]:
+    if not path.is_dir():
+        yield path
+        return
+    for entry in _entries(path, depth):
+        is_hidden = entry.name.startswith(".") or entry.name.endswith("~")
+        if not is_hidden and (
+            (entry.is_dir() and not entry.suffix) or (entry.is_file() and entry.suffix in ("", *_YAML))
+        ):
+            yield from _variable_files(entry, depth + 1)
+
+
+def _entries(directory: Path, depth: int) -> list[Path]:
+    if depth > _DEPTH_MAX:
+        raise UsageError(f"{directory} is nested too deeply", hint="look for a symbolic link that forms a loop")
+    try:
+        return sorted(directory.iterdir())
+    except OSError as error:
+        raise UsageError(f"cannot read {directory}: {error.strerror}") from None
+
+
+def _plain(path: Path, data: bytes) -> bytes:
+    """Return a file's content decrypted, in UTF-8, and without a byte order mark."""
+    if data.startswith(b"$ANSIBLE_VAULT"):
+        data = ansible.decrypted(path)
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", errors="replace").encode()
+    # Whole lines of comment may have any encoding.
+    return re.sub(
+        rb"(?m)^[ \t]*[#;].*",
+        lambda line: line[0].decode(errors="replace").encode(),
+        data.removeprefix(codecs.BOM_UTF8),
+    )
+
+
+def _structure(path: Path, data: bytes, *, repeats: bool = False) -> Any:
+    """Parse YAML or JSON. Unlike PyYAML's parser, Ansible accepts tabs in JSON, and after a key or value."""
+    parse = functools.partial(parse_yaml, name=str(path), repeats=repeats)
+    try:
+        return parse(data)
+    except UsageError:
+        if b"\t" not in data:
+            raise
+        with contextlib.suppress(ValueError, RecursionError):
+            json.loads(data)
+            return parse(data.replace(b"\t", b" "))
+        return parse(re.sub(rb"(?m)(?<=[:,])[ \t]+|[ \t]+(?=#|\r?$)", b" ", data))
