@@ -32,6 +32,9 @@ _ABSENT: Final = 44
 _SUDO_FAILED: Final = 1
 _KILLED: Final = (137, -1)  # 137 from a shell, -1 if sshd reports a signal
 
+# Runs a command, then reads the rest of its input. So sshd closes the channel only after our last data and EOF. If it
+# closed first, paramiko's reply could overtake them, and sshd would end the whole connection.
+_TO_END_OF_INPUT: Final = '"$@"; status=$?; cat > /dev/null; exit $status'
 _READ: Final = f'test -e "$1" || exit {_ABSENT}; exec cat -- "$1"'
 # Atomic and durable, as Host.write_file requires.
 _WRITE: Final = """set -eu
@@ -105,7 +108,7 @@ class SSHHost:
             connection, channel = self._open_session(deadline, what)
             try:
                 channel.settimeout(remaining(deadline))
-                channel.exec_command(shlex.join([*self._prefix(connection), *argv]))
+                channel.exec_command(shlex.join(["sh", "-c", _TO_END_OF_INPUT, "sh", *self._prefix(connection), *argv]))
                 threading.Thread(target=_send, args=(channel, data), daemon=True, name="ssh-stdin").start()
                 result = _collect(channel, deadline)
             finally:

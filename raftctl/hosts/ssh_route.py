@@ -1,117 +1,200 @@
 """Find address, user and keys for an SSH connection.
 
-The inventory's values come first, then those of the user's SSH configuration."""
+`ssh -G` evaluates the user's SSH configuration together with the inventory's values, so the result is what ssh would
+use. It opens no connection, but it runs the commands of `Match exec`."""
 
 from __future__ import annotations
 
 import getpass
-import io
+import os
+import pwd
+import re
+import shutil
+import socket
+import subprocess
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
 from pathlib import Path
+from typing import Final
 
 import msgspec
-import paramiko
 
 from raftctl.errors import HostError
-from raftctl.inventory.model import SSHAccess
+from raftctl.inventory.model import SSH_PORT, SSHAccess, join_address
 
-SYSTEM_CONFIG = "/etc/ssh/ssh_config"
-SYSTEM_KNOWN_HOSTS = "/etc/ssh/ssh_known_hosts"
-_PORT = 22
+_SECONDS: Final = 30.0
+_DEFAULT_KEYS: Final = ("~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519")
+
+_Options = Mapping[str, list[str]]
 
 
 class Route(msgspec.Struct, frozen=True, kw_only=True):
     """Where to connect, and as whom.
 
-    `key_name`: the host's name in known_hosts. `jumps`: the jump hosts, nearest first. `proxy_command`: a program whose
-    input and output are the connection."""
+    `alias`: ssh's HostKeyAlias. `names_keys`: `key_files` are not just ssh's defaults. `agent`: its socket, or "".
+    `jumps`: the jump hosts, nearest first. `proxy_command`: a program whose input and output are the connection."""
 
     address: str
     port: int
     user: str
-    key_name: str
+    alias: str
     key_files: tuple[str, ...]
+    names_keys: bool
     only_these_keys: bool
+    certificates: tuple[str, ...]
+    agent: str
     known_hosts: tuple[str, ...]
     jumps: tuple[SSHAccess, ...]
     proxy_command: str
 
+    @property
+    def key_name(self) -> str:
+        """The host's name in known_hosts."""
+        return self.alias or (self.address if self.port == SSH_PORT else f"[{self.address}]:{self.port}")
+
 
 def resolve(access: SSHAccess) -> Route:
     """Return the route to a host. Raises HostError for an unusable SSH configuration."""
-    config = _read(access)
-    try:
-        found = config.lookup(access.host)
-    except paramiko.ConfigParseError as error:
-        raise HostError(f"{access.host}: cannot parse the SSH configuration: {error}") from None
-    address, port = found["hostname"], int(found.get("port", _PORT))
-    alias = found.get("hostkeyalias", "")
-    files = [access.key_file] if access.key_file else list(found.get("identityfile", []))
-    proxy = next((option for option in found if option in ("proxyjump", "proxycommand")), "")  # the first one wins
+    found = _ask_ssh(access) if shutil.which("ssh") else _without_ssh(access)
+
+    def one(option: str, default: str = "") -> str:
+        value = found.get(option, [default])[0]
+        return "" if value == "none" else value
+
+    address, port, user, alias = found["hostname"][0], int(one("port")), found["user"][0], one("hostkeyalias")
+    here = socket.gethostname()
+    tokens = {"%": "%", "h": address, "p": str(port), "r": user, "n": access.host, "k": alias or access.host}
+    tokens |= {"d": _home(), "i": str(os.getuid()), "l": here, "L": here.partition(".")[0], "u": _local_user()}
+
+    def expanded(text: str) -> str:
+        return re.sub("%(.)", lambda token: tokens.get(token[1], token[0]), text)
+
+    def files(names: Iterable[str]) -> tuple[str, ...]:
+        paths = (os.path.expandvars(expanded(name)) for name in names if name not in ("", "none"))
+        return tuple(dict.fromkeys(os.path.expanduser(path) for path in paths))  # noqa: PTH111  (it never raises)
+
+    keys = found.get("identityfile", [])
+    agent = one("identityagent", "SSH_AUTH_SOCK")
+    if agent == "SSH_AUTH_SOCK" or re.fullmatch(r"\$\w+", agent):
+        agent = os.environ.get(agent.removeprefix("$"), "")
+    lists = (*found.get("userknownhostsfile", ()), *found.get("globalknownhostsfile", ()))
+    known = [name for names in lists for name in re.split(r" +(?=[/~%.])", names)]  # ssh prints no quotes
+    if f"{_home()}/.ssh/known_hosts" in known:
+        known.append("~/.ssh/known_hosts")  # under $HOME, if that is another directory
     return Route(
         address=address,
         port=port,
-        user=found.get("user", "") or getpass.getuser(),
-        key_name=alias or (address if port == _PORT else f"[{address}]:{port}"),
-        key_files=tuple(_existing(files)),
-        only_these_keys=bool(access.key_file) or found.get("identitiesonly", "no") == "yes",
-        known_hosts=_known_hosts(access, found),
-        jumps=_jumps(access, found["proxyjump"]) if proxy == "proxyjump" else (),
-        proxy_command=found["proxycommand"] or "" if proxy == "proxycommand" else "",
+        user=user,
+        alias=alias.lower(),
+        key_files=files(keys),
+        names_keys=bool(files(keys)) and not set(_DEFAULT_KEYS) <= set(keys),
+        only_these_keys=one("identitiesonly") == "yes",
+        certificates=files(found.get("certificatefile", ())),
+        agent="".join(files([agent])),
+        known_hosts=files(known),
+        jumps=_jumps(access, one("proxyjump")),
+        proxy_command=expanded(one("proxycommand")),
     )
 
 
-def _read(access: SSHAccess) -> paramiko.SSHConfig:
-    """Read the SSH configuration as ssh does.
-
-    `access.config_file` replaces ~/.ssh/config and SYSTEM_CONFIG. The first value of an option wins, so the inventory's
-    values are parsed first to override the files."""
-    config = paramiko.SSHConfig()
+def _own_options(access: SSHAccess) -> list[tuple[str, str]]:
     own = {
-        "Port": access.port if access.port != _PORT else "",
-        "User": access.user,
-        "ProxyJump": access.jump,
-        "ProxyCommand": access.proxy_command,
+        "port": str(access.port) if access.port != SSH_PORT else "",
+        "user": access.user and f'"{access.user}"',
+        "identityfile": access.key_file and f'"{access.key_file}"',
+        "proxyjump": access.jump,
+        "proxycommand": access.proxy_command,
+        "userknownhostsfile": access.known_hosts,
     }
-    config.parse(io.StringIO("".join(f"{option} {value}\n" for option, value in own.items() if value)))
-    named = [access.config_file] if access.config_file else ["~/.ssh/config", SYSTEM_CONFIG]
-    for path in (Path(name).expanduser() for name in named):
-        try:
-            with path.open() as file:
-                config.parse(file)
-        except FileNotFoundError:
-            if access.config_file:
-                raise HostError(f"{access.host}: the SSH configuration file {path} does not exist") from None
-        except (OSError, UnicodeDecodeError, paramiko.ConfigParseError) as error:
-            raise HostError(f"{access.host}: cannot read {path}: {error}") from None
-    return config
+    return [*((name, value) for name, value in own.items() if value), *access.options]
 
 
-def _existing(files: list[str]) -> list[str]:
-    paths = [Path(file).expanduser() for file in files]
-    return [str(path) for path in paths if path.exists()]
+def _ask_ssh(access: SSHAccess, *first: str) -> _Options:
+    config = access.config_file and os.path.expanduser(access.config_file)  # noqa: PTH111
+    own = Path.home() / ".ssh/config"
+    if not config and Path.home() != Path(_home()) and os.access(own, os.R_OK):  # ssh itself ignores $HOME
+        config = str(own)
+    options = [f"-o{name}={value}" for name, value in _own_options(access)]
+    command = ["ssh", "-G", "-T", *(["-F", config] if config else []), *first, *options, "--", access.host]
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_SECONDS, check=False)
+    except subprocess.TimeoutExpired:
+        hint = "look at `Match exec` and CanonicalizeHostname in the SSH configuration"
+        raise HostError(f"{access.host}: `ssh -G` did not finish within {_SECONDS:g} s", hint=hint) from None
+    except OSError as error:
+        raise HostError(f"{access.host}: cannot run ssh: {error.strerror}") from None
+    if b"jumphost loop" in done.stderr and not first:  # `Host *` also matches the jump host itself
+        return _ask_ssh(access, "-oproxycommand=none")
+    found = defaultdict(list)
+    for line in os.fsdecode(done.stdout).splitlines():
+        name, _, value = line.partition(" ")
+        found[name].append(value)
+    if done.returncode != 0 or not {"hostname", "port", "user"} <= found.keys():
+        why = " ".join(done.stderr.decode(errors="replace").split())[:300]
+        raise HostError(f"{access.host}: cannot use the SSH configuration: {why}", hint=f"try `ssh -G {access.host}`")
+    return dict(found)
 
 
-def _known_hosts(access: SSHAccess, found: paramiko.SSHConfigDict) -> tuple[str, ...]:
-    users = access.known_hosts or found.get("userknownhostsfile", "") or "~/.ssh/known_hosts ~/.ssh/known_hosts2"
-    everybodys = found.get("globalknownhostsfile", SYSTEM_KNOWN_HOSTS)
-    return tuple(str(Path(file).expanduser()) for file in [*users.split(), *everybodys.split()])
+def _without_ssh(access: SSHAccess) -> _Options:
+    """Return the inventory's values and ssh's defaults, on a machine that has neither ssh nor a configuration."""
+    if access.config_file or os.access(Path.home() / ".ssh/config", os.F_OK):
+        raise HostError(f"{access.host}: reading the SSH configuration needs ssh", hint="install the OpenSSH client")
+    found: dict[str, list[str]] = {}
+    for name, value in _own_options(access):
+        found.setdefault(name, []).append(value if name == "proxycommand" else value.strip('"'))
+    defaults = {
+        "hostname": [access.host.lower()],
+        "port": [str(SSH_PORT)],
+        "user": [_local_user()],
+        "identityfile": list(_DEFAULT_KEYS),
+        "userknownhostsfile": ["~/.ssh/known_hosts ~/.ssh/known_hosts2"],
+        "globalknownhostsfile": ["/etc/ssh/ssh_known_hosts"],
+    }
+    return defaults | found
+
+
+def _home() -> str:
+    """Return the home directory that ssh uses."""
+    try:
+        return pwd.getpwuid(os.getuid()).pw_dir
+    except KeyError:
+        return str(Path.home())
+
+
+def _local_user() -> str:
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):
+        return str(os.getuid())
 
 
 def _jumps(access: SSHAccess, written: str) -> tuple[SSHAccess, ...]:
-    if written.lower() == "none":
-        return ()
-    hops = [_hop(text.strip(), access.config_file) for text in written.split(",")]
-    return tuple(hop for hop in hops if hop.host != access.host)  # `Host *` also matches the jump host itself
+    hops = [_hop(text.strip(), access) for text in written.split(",") if text]
+    # `Host *` also matches the jump host itself
+    return tuple(hop for hop in hops if (hop.host, hop.port) != (access.host, access.port))
 
 
-def _hop(text: str, config_file: str) -> SSHAccess:
+def _hop(text: str, access: SSHAccess) -> SSHAccess:
     """Parse `[user@]host[:port]`, with brackets around an IPv6 address."""
-    user, _, place = text.rpartition("@")
-    host, port = place, _PORT
-    if place.startswith("["):
-        host, _, rest = place[1:].partition("]")
-        port = int(rest.removeprefix(":") or _PORT)
-    elif place.count(":") == 1:
-        host, _, number = place.partition(":")
-        port = int(number)
-    return SSHAccess(host=host, port=port, user=user, config_file=config_file, become=False)
+    found = re.fullmatch(r"(?:ssh://)?(?:(.*)@)?(?:\[(.+)\]|([^:]+))(?::([0-9]{1,5}))?", text)
+    if found is None:
+        raise HostError(f"{access.host}: {text!r} is not a jump host", hint="write [user@]host[:port]")
+    user, bracketed, host, port = found.groups("")
+    return SSHAccess(
+        host=bracketed or host,
+        port=int(port or SSH_PORT),
+        user=user,
+        config_file=access.config_file,
+        options=(("port", port),) if port == str(SSH_PORT) else (),
+        become=False,
+    )
+
+
+def written_hops(hops: Iterable[SSHAccess]) -> str:
+    """Return jump hosts as `ssh -J` takes them."""
+    texts = []
+    for hop in hops:
+        place = join_address(hop.host, hop.port)
+        place = place if hop.port != SSH_PORT or hop.options else place.rpartition(":")[0]
+        texts.append(f"{hop.user}@{place}" if hop.user else place)
+    return ",".join(texts)

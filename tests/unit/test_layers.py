@@ -94,7 +94,7 @@ DOORS = {
     "docker": {"sandbox"},
     "aiohttp": {"controller"},
     "prometheus_client": {"controller"},
-    "cryptography": {"bootstrap"},
+    "cryptography": {"bootstrap", "hosts"},
 }
 
 # The pure packages: no I/O, clock, randomness or logging.

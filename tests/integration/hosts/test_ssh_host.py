@@ -289,7 +289,9 @@ def test_a_changed_host_key_is_refused(server: RunningSSHD, connections: SSHConn
 
 def test_a_key_that_is_not_authorized(server: RunningSSHD, connections: SSHConnections, tmp_path: Path) -> None:
     make_key(tmp_path / "stranger")
-    host = ssh_host(server.access(key_file=str(tmp_path / "stranger")), connections)
+    config = tmp_path / "config"
+    config.write_text(server.config.read_text().replace(str(server.client_key), "/nonexistent"))
+    host = ssh_host(server.access(key_file=str(tmp_path / "stranger"), config_file=str(config)), connections)
     with pytest.raises(HostError, match="no key was accepted"):
         host.run(["true"], timeout=30)
 
