@@ -68,7 +68,7 @@ all:
 #   raftctl_address: ansible_host              where the other members reach it, if not at ansible_host
 #   raftctl_mysql_port, raftctl_mysql_socket, raftctl_mysql_service   if not the cluster's
 #   ansible_become: true                       sudo, without a password, when the user is not root
-#   ansible_ssh_common_args: -J bastion        only -J, -F, ProxyJump, ProxyCommand and UserKnownHostsFile are used
+#   ansible_ssh_common_args: -J bastion        example; docs/inventory.md lists all connection variables
 #   ansible_python_interpreter: python3        if it is older than 3.11, raftctl looks for a newer one beside it
 #   raftctl_raft_port: 8007
 #   raftctl_api_port: 8008

@@ -22,6 +22,7 @@ from raftctl.cli.edge import run_and_exit
 from raftctl.cli.explain import explain
 from raftctl.cli.force_members import force_members
 from raftctl.cli.history import history
+from raftctl.cli.inventory import inventory
 from raftctl.cli.logs import logs
 from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.pause import pause, resume
@@ -122,6 +123,7 @@ app.command("logs")(logs)
 app.command("explain")(explain)
 app.command("doctor")(doctor)
 app.command("playbooks")(playbooks)
+app.command("inventory")(inventory)
 for name, group in {"config": config.app, "member": member.app, "rotate": rotate.app}.items():
     group.callback()(with_options(lambda _: None))
     app.add_typer(group, name=name)

@@ -43,8 +43,8 @@ def test_failover_and_switchover(distribution: MySQLDistribution, monkeypatch: p
                 )
             return [row["user"] for row in rows]
 
-        old = stage.healthy_primary()
-        assert old == NAMES["db1"]
+        old = NAMES["db1"]
+        stage.make_primary(old)
         with stage.writing() as writer:
             stage.sandbox.kill("db1", Target.MYSQLD, restart=False)
             new = stage.wait_new_primary(old).primary

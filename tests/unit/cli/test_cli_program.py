@@ -21,7 +21,18 @@ import raftctl as package
 from raftctl.cli.main import app
 from raftctl.inventory.load import parse_inventory
 
-READING = {"status", "check", "history", "logs", "explain", "doctor", "playbooks", "config show", "member list"}
+READING = {
+    "status",
+    "check",
+    "history",
+    "logs",
+    "explain",
+    "doctor",
+    "playbooks",
+    "config show",
+    "member list",
+    "inventory",
+}
 HARMLESS = {"pause", "resume"}  # they do not ask
 HEAVY = ["aiohttp", "asyncio", "cryptography", "docker", "paramiko", "prometheus_client"]
 
