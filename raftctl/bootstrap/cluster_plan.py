@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator, Mapping
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import RefusedError
-from raftctl.inventory.model import ClusterInventory
+from raftctl.inventory.model import ClusterInventory, data_names
 from raftctl.mysql.by_hand import RunState
 from raftctl.mysql.server_config import When
 
@@ -46,11 +46,16 @@ def plan_servers(
     for server in servers:
         name, found = server.host.name, facts[server.host.name]
         is_member = is_formed and not found.is_new
+        if is_member:  # just after a change of primary, not all replicas acknowledge yet
+            is_needed = server.host.role is MemberRole.DATA and len(data_names(cluster.hosts)) - 1 <= _acks(source)
+        else:
+            is_needed = server.state.acknowledges and source is not None and source.semi_sync_clients <= _acks(source)
+        is_needed = is_needed and _acks(source) > 0
         if (found.mysql and found.mysql.group) or (is_member and (name == primary or cluster.engine is Engine.GROUP)):
             kinds: Collection[When] = ()
         elif name == primary:
             kinds = (When.RESTART,)
-        elif server.startup.is_replaced or (is_member and not primary) or _is_needed(server.state, source):
+        elif server.startup.is_replaced or (is_member and not primary) or is_needed:
             kinds = (When.RESTART_REPLICA, When.RESTART)
         else:
             kinds = RESTARTS
@@ -59,15 +64,15 @@ def plan_servers(
         except RefusedError as error:
             findings.append(failure(name, "settings", str(error), error.hint))
         else:
-            findings += _findings(plans[name], is_primary=name == primary, is_needed=_is_needed(server.state, source))
+            findings += _findings(plans[name], is_primary=name == primary, is_needed=is_needed)
     return plans, findings
 
 
-def _is_needed(replica: RunState, primary: RunState | None) -> bool:
-    """Whether the primary's commits would lack an acknowledgement without this replica."""
-    if primary is None or not primary.is_on("rpl_semi_sync_source_enabled") or not replica.acknowledges:
-        return False
-    return primary.semi_sync_clients <= int(primary.variables["rpl_semi_sync_source_wait_for_replica_count"])
+def _acks(primary: RunState | None) -> int:
+    """Return how many acknowledgements the primary's commits wait for."""
+    if primary is None or not primary.is_on("rpl_semi_sync_source_enabled"):
+        return 0
+    return int(primary.variables["rpl_semi_sync_source_wait_for_replica_count"])
 
 
 def _findings(plan: ServerPlan, *, is_primary: bool, is_needed: bool) -> Iterator[Finding]:

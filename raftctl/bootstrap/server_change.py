@@ -198,6 +198,8 @@ class ServerChange:
                 stack.enter_context(conn)
             if conn is None or (is_different and (is_idle or self.before.has_source)):
                 conn = stack.enter_context(self._restarted())
+                closed = {name: "ON" for name in ("read_only", "super_read_only") if self.before.is_on(name)}
+                by_hand.set_variables(conn, closed)
                 self._set_again(conn, self.before.dynamic - {*NEVER_PERSISTED})
 
     def put_replication_back(self) -> None:

@@ -47,7 +47,7 @@ class Site:
         self.sql("db2", "SET PERSIST innodb_flush_log_at_trx_commit = 2")
         self.shop = hand_made.Shop("127.0.0.1", port)
 
-    def settings(self):
+    def snapshot(self):
         queries = (
             f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ({VARIABLES}) OR Variable_name LIKE 'rpl_semi%'",
             "SELECT * FROM performance_schema.persisted_variables ORDER BY 1",
@@ -56,11 +56,9 @@ class Site:
             "SELECT name FROM mysql.plugin",
             "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_LIBRARY IS NOT NULL ORDER BY 1",
         )
-        return {name: self.sql(name, ";".join(queries)).splitlines() for name in self.names}
-
-    def files(self):
+        lines = {(name, line) for name in self.names for line in self.sql(name, ";".join(queries)).splitlines()}
         patterns = ("*/*.cnf", "*/conf.d/*", "*/controller.yaml", "*/secrets.json")
-        return {path: path.read_bytes() for one in patterns for path in self.sandbox.directory.glob(one)}
+        return lines | {(path, path.read_bytes()) for one in patterns for path in self.sandbox.directory.glob(one)}
 
     def first_binary_logs(self):
         return {name: self.sql(name, "SHOW BINARY LOGS").split()[0] for name in self.names}
@@ -153,13 +151,13 @@ def test_the_only_replica_that_acknowledges_is_not_restarted(distribution):
 @pytest.mark.timeout(900)
 def test_a_failure_at_any_step_puts_everything_back(distribution):
     with site_of(distribution) as site, contextlib.ExitStack() as taken:
-        before, pid = (site.settings(), site.files()), mysqld_pid(site.sandbox, "db2")
+        before, pid = site.snapshot(), mysqld_pid(site.sandbox, "db2")
 
         def fails(progress, **options):
             with pytest.raises(RaftctlError) as caught:
                 bootstrap(site.cluster, progress=progress, **options)
             site.require_working()
-            assert (site.settings(), site.files()) == before, (caught.value, caught.value.__notes__)
+            assert site.snapshot() ^ before == set(), (caught.value, caught.value.__notes__)
             assert mysqld_pid(site.sandbox, "db2") == pid
             return caught.value
 

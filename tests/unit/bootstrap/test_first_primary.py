@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -200,3 +201,32 @@ def test_the_first_primary_has_all_transactions(**holdings: set[tuple[str, int]]
     assert holdings[chosen.name] == everything
     assert chosen.name not in chosen.seeds
     assert all(not holdings[name] for name in chosen.seeds), "a copy never replaces data (nothing is purged here)"
+
+
+def replica_of(uuid: str, executed: str, *, read_only: bool = True) -> ServerFacts:
+    """It knows its source under a name that the inventory does not have."""
+    channel = ReplicationChannel("", "vip.example.com", 3306, source_uuid=uuid)
+    return msgspec.structs.replace(server(executed, read_only=read_only, uuid="r"), channels=(channel,))
+
+
+SOURCE = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
+
+
+def test_the_source_is_recognized_by_its_uuid_although_its_replicas_accept_writes() -> None:
+    replica = replica_of(SOURCE, f"{SOURCE}:1-5", read_only=False)
+    first = choose(db2=server(f"{SOURCE}:1-5", read_only=False, uuid=SOURCE), db1=replica, db3=replica, ro1=replica)
+    assert (first.name, first.seeds) == ("db2", ())
+
+
+def test_the_errant_transactions_of_a_replica_are_named() -> None:
+    errant = "4e11fa47-71ca-11e1-9e33-c80aa9429562:1"
+    with pytest.raises(RefusedError, match=errant) as caught:
+        choose(
+            db2=server(f"{SOURCE}:1-9", read_only=False, uuid=SOURCE), db1=replica_of(SOURCE, f"{SOURCE}:1-5,{errant}")
+        )
+    assert caught.value.reason == PrimaryRefusal.DIVERGED
+
+
+def test_accounts_from_before_the_gtids_are_copied() -> None:
+    first = choose(db2=server(), **{name: server(unused=True) for name in ("db1", "db3", "ro1")})
+    assert (first.name, set(first.seeds)) == ("db2", {"db1", "db3", "ro1"})
