@@ -43,15 +43,12 @@ def doctor(options: Options) -> None:
 def _show(findings: list[Finding]) -> None:
     styles = {"pass": "green", "warn": "yellow", "fail": "red"}
     order = {finding.host: number for number, finding in reversed(list(enumerate(findings)))}
-    rows = [
-        [
-            Cell(finding.severity, styles[finding.severity]),
-            Cell(finding.host),
-            Cell(finding.check),
-            Cell(finding.what + (f"\n-> {finding.fix}" if finding.fix else "")),
-        ]
-        for finding in sorted(findings, key=lambda finding: order[finding.host])
-    ]
+    rows = []
+    for finding in sorted(findings, key=lambda finding: order[finding.host]):
+        result = Cell(finding.severity, styles[finding.severity])
+        rows.append([result, Cell(finding.host), Cell(finding.check), Cell(finding.what)])
+        if finding.fix:  # in a row of its own, because a cell shows a line break as an escape
+            rows.append([Cell(""), Cell(""), Cell(""), Cell(f"-> {finding.fix}")])
     screen = console()
     columns = [Column("RESULT"), Column("HOST"), Column("CHECK"), Column("FINDING -> FIX", wraps=True)]
     screen.print(table(columns, rows, screen.width))

@@ -18,6 +18,7 @@ from raftctl.mysql.clone import is_cloning
 from raftctl.mysql.errors import AccessDenied, StatementTimeout
 from raftctl.mysql.group import read_view
 from raftctl.mysql.server_config import METADATA_LOCKS
+from raftctl.mysql.version import ServerVersion
 
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
 _INSTALLED_ACCOUNTS = frozenset({"root", "mysql.sys", "mysql.session", "mysql.infoschema", "debian-sys-maint"})
@@ -120,6 +121,11 @@ def mysql_facts(
 
     Set `is_admin` if `conn` uses the DBA's account, which must be able to grant the `needed` privileges.
     Set `own_account` if raftctl's MySQL account works."""
+    version = conn.scalar("SELECT VERSION()")
+    try:
+        ServerVersion.parse(version)
+    except MySQLError:
+        return _of_unsupported(conn, version)
     missing = missing_privileges(conn, needed) if is_admin else ()
     try:
         facts = _read(conn, is_admin=is_admin, own_account=own_account)
@@ -129,6 +135,22 @@ def mysql_facts(
         what = f"the DBA's account cannot inspect the server, and cannot grant {', '.join(missing)}: {error}"
         raise MySQLError(what, hint="set mysql.admin_user to an account such as root") from None
     return msgspec.structs.replace(facts, missing_privileges=missing)
+
+
+def _of_unsupported(conn: Connection, version: str) -> ServerFacts:
+    """Return enough to name the version as the cause. The other queries would fail with misleading errors."""
+    variables = _named(conn, "SHOW GLOBAL VARIABLES")
+    return ServerFacts(
+        version=version,
+        server_uuid=variables.get("server_uuid", ""),
+        variables=variables,
+        dynamic=frozenset(),
+        plugins=frozenset(),
+        gtid_executed=GTIDSet(),
+        gtid_purged=GTIDSet(),
+        tables=None,
+        tls=False,
+    )
 
 
 def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts:
@@ -219,8 +241,9 @@ def _binlog_filters(conn: Connection, variables: Mapping[str, str]) -> tuple[tup
     """Return None if the server does not answer in time.
 
     Only this statement shows them, and it hangs while commits wait for a replica. So it gets a session of its own."""
-    numbers = tuple(map(int, re.findall(r"\d+", variables["version"])[:2]))
-    statement = "SHOW BINARY LOG STATUS" if numbers >= (8, 2) else "SHOW MASTER STATUS"
+    statement = (
+        "SHOW BINARY LOG STATUS" if ServerVersion.parse(variables["version"]) >= (8, 2, 0) else "SHOW MASTER STATUS"
+    )
     try:
         with connect(conn.endpoint, connect_timeout=conn.timeout, timeout=_BINLOG_STATUS_SECONDS) as own:
             rows = own.query(statement)

@@ -11,8 +11,9 @@ import msgspec
 
 from raftctl.bootstrap import give_back, host_plan, undo
 from raftctl.bootstrap.checks.finding import Finding, failures
-from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts
-from raftctl.bootstrap.checks.preflight import check_cluster, check_tables
+from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts, gather_members
+from raftctl.bootstrap.checks.preflight import check_cluster
+from raftctl.bootstrap.checks.server_checks import check_server, server_of
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
@@ -31,9 +32,9 @@ from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
-from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import stop_replica
-from raftctl.mysql.server_facts import ServerFacts, user_tables
+from raftctl.mysql.requirements.row import Others
+from raftctl.mysql.server_facts import ServerFacts, mysql_facts
 
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
 
@@ -53,7 +54,17 @@ class Newcomer:
         secrets = self._credentials.secrets
         self.found: HostFacts = gather_facts(cluster, self.host, secrets, self._admin_password)
         alone = msgspec.structs.replace(cluster, hosts=(self.host,))
-        self.findings: list[Finding] = check_cluster(alone, {name: self.found}, secrets, repairs=True)
+        hosts = [host for host in cluster.hosts if host.has_mysql and host.name != name]
+        self.others: dict[str, ServerFacts] = gather_members(hosts, secrets)
+        servers = [
+            server_of(host, self.others[host.name], cluster.engine, is_set_up=True)
+            for host in hosts
+            if host.name in self.others
+        ]
+        members = Others(servers, are_all=len(servers) == len(hosts))
+        findings = check_cluster(alone, {name: self.found}, secrets, repairs=True, members=members)
+        # `require_own_identity` reports a duplicate UUID, with a reason of its own.
+        self.findings: list[Finding] = [finding for finding in findings if finding.requirement != "unique-uuid"]
         if failures(self.findings):
             raise PreflightError(self.findings)
         self._server: ServerPlan | None = None
@@ -151,7 +162,9 @@ def copy_warnings(cluster: ClusterInventory, donor: str) -> list[Finding]:
     with contextlib.suppress(RaftctlError):
         host = cluster.host(donor)
         with log_in(admin_endpoint(host, cluster.admin, admin_secret(cluster.admin))) as conn:
-            return list(check_tables(host, user_tables(conn), profile_for(cluster.engine), is_new=False))
+            facts = mysql_facts(conn, is_admin=True, own_account=True)
+        findings = check_server(server_of(host, facts, cluster.engine, is_set_up=True), Others(), is_planned=True)
+        return [finding for finding in findings if finding.requirement in ("innodb-tables", "tables-in-group")]
     return []
 
 

@@ -22,6 +22,7 @@ class Finding(msgspec.Struct, frozen=True):
     severity: Severity
     what: str = ""
     fix: str = ""
+    requirement: str = ""  # the name of the violated row in the table of requirements
 
 
 def passed(host: str, check: str, what: str) -> Finding:

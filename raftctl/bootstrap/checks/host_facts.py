@@ -33,6 +33,7 @@ from raftctl.mysql.server_facts import ServerFacts, missing_privileges, mysql_fa
 from raftctl.secret import Secret
 
 GATHER_SECONDS = 120.0
+_MEMBERS_SECONDS = 20.0
 _PORT_SECONDS = 1.0
 
 
@@ -108,6 +109,8 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
             found.startup = read_startup(machine, host.mysql_socket, found.state.variables)
         except HostError as error:
             found.startup_error = _plain(error, host)
+    if found.mysql is not None:
+        found.mysql = msgspec.structs.replace(found.mysql, plugin_files=_plugin_files(machine, found.mysql))
     bound = found.mysql.variables.get("bind_address", "*") if found.mysql is not None else "*"
     try:
         if found.mysql_error and found.platform is not None:
@@ -120,6 +123,31 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
     except HostError as error:
         found.measures_error = _plain(error, host)
     return found
+
+
+def gather_members(hosts: Collection[InventoryHost], secrets: Secrets) -> dict[str, ServerFacts]:
+    """Collect the facts about the members' servers in parallel, with raftctl's own account.
+
+    Leaves out a server that does not answer, and one without that account, because it is no member."""
+
+    def read(host: InventoryHost) -> ServerFacts | str:
+        try:
+            with log_in(own_endpoint(host, secrets)) as conn:
+                return mysql_facts(conn, is_admin=False, own_account=True)
+        except RaftctlError as error:
+            return str(error)
+
+    answers = in_parallel({host.name: host for host in hosts}, read, _MEMBERS_SECONDS)
+    return {name: found for name, found in answers.items() if not isinstance(found, str)}
+
+
+def _plugin_files(machine: Host, mysql: ServerFacts) -> frozenset[str] | None:
+    """Return the names in mysqld's plugin_dir, None if they cannot be listed."""
+    try:
+        listed = machine.run(["ls", "--", mysql.variables["plugin_dir"]], timeout=CALL_SECONDS, check=False)
+    except HostError:
+        return None
+    return None if listed.status else frozenset(listed.stdout.decode(errors="replace").splitlines())
 
 
 def _read_services(host: InventoryHost, found: HostFacts) -> None:
@@ -179,7 +207,7 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
         with conn, own_conn or contextlib.nullcontext():
             # If raftctl's account lacks a privilege, report the account as broken, so that bootstrap repairs it.
             is_able = own_conn is not None and not (is_admin and missing_privileges(own_conn, needed))
-            found.mysql = mysql_facts(conn, is_admin=is_admin, own_account=is_able)
+            found.mysql = mysql_facts(conn, is_admin=is_admin, own_account=is_able, needed=needed)
             found.state = read_state(conn)
     except MySQLError as error:
         found.mysql_error, found.mysql_hint = str(error), error.hint

@@ -11,8 +11,9 @@ from typing import Final
 
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.hosts.base import Host
+from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
 
-LOOPBACK: Final = frozenset({"127.0.0.1", "::1", "localhost"})
+__all__ = ["LOOPBACK", "is_loopback_only", "own_addresses"]
 
 # Connecting a UDP socket sends nothing: the kernel only chooses the source address. If the destination is an address of
 # this host, the source is the same address.
@@ -33,11 +34,6 @@ def own(destination):
             yield str(found)
 print(json.dumps(next((found for way in sys.argv[1:] if (found := list(dict.fromkeys(own(way))))), [])))
 """
-
-
-def is_loopback_only(bind_address: str) -> bool:
-    """Whether only the host itself can reach a mysqld with this `bind_address`."""
-    return all(address.strip() in LOOPBACK for address in bind_address.split(","))
 
 
 def own_addresses(machine: Host, member: str, others: Sequence[str]) -> tuple[str, ...]:

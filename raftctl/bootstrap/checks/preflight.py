@@ -1,17 +1,17 @@
-"""Check whether hosts can form the cluster. Pure: host facts in, findings out."""
+"""Check whether hosts can form the cluster. Pure: host facts in, findings out.
+
+The checks of the hosts are here. `server_checks.py` judges their MySQL servers by the table of requirements."""
 
 from __future__ import annotations
 
 import contextlib
-from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-import msgspec
-
-from raftctl.bootstrap.checks.finding import Finding, failure, failures, passed, warning
+from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.host_checks import check_hosts
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
+from raftctl.bootstrap.checks.server_checks import check_server, server_of
 from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
 from raftctl.cluster.issues import CERTIFICATE_WARNING_DAYS
@@ -20,71 +20,62 @@ from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.relations import even_number
 from raftctl.member_files.config import Secrets
-from raftctl.mysql.profile import EngineProfile, profile_for
-from raftctl.mysql.server_config import PLUGINS, Setting, member_settings
-from raftctl.mysql.server_facts import ServerFacts, UserTables
+from raftctl.mysql.requirements.row import Others
+from raftctl.mysql.server_facts import ServerFacts
 from raftctl.mysql.version import ServerVersion
-
-# The settings of `member_settings` that safe replication needs: a server that differs is refused.
-REQUIRED_SETTINGS = (
-    "gtid_mode",
-    "enforce_gtid_consistency",
-    "log_bin",
-    "log_replica_updates",
-    "binlog_format",
-    "sync_binlog",
-    "innodb_flush_log_at_trx_commit",
-    "sync_relay_log",
-    "relay_log_recovery",
-    "replica_preserve_commit_order",
-    "super_read_only",
-    "skip_replica_start",
-)
-# Settings that a controller changes at run time, each with the variables that change it: read_only = OFF also turns off
-# super_read_only.
-SWITCHED_SETTINGS = {
-    "super_read_only": frozenset({"super_read_only", "read_only"}),
-    "sync_relay_log": frozenset({"sync_relay_log"}),
-}
-# A member of a running MySQL group needs these settings only at its next start. No commit waits for its relay log.
-NOT_IN_A_GROUP = (
-    "super_read_only",
-    "skip_replica_start",
-    "relay_log_recovery",
-    "replica_net_timeout",
-    "sync_relay_log",
-)
-ADVISED_SETTINGS = ("replica_net_timeout",)
-
-_SETTING_FIX = "correct the setting in the option file, then restart mysqld"
-_WORDS = {"1": "ON", "0": "OFF"}
-_SWITCHES = frozenset({"ON", "OFF"})
 
 
 def check_cluster(
-    cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets, *, repairs: bool = False
+    cluster: ClusterInventory,
+    facts: Mapping[str, HostFacts],
+    secrets: Secrets,
+    *,
+    repairs: bool = False,
+    members: Others | None = None,
 ) -> list[Finding]:
     """Run all checks on the hosts of a cluster and return the findings.
 
-    `repairs`: bootstrap will correct the settings of the hosts that are set up, too."""
+    `repairs`: bootstrap will correct the settings of the hosts that are set up, too.
+    `members`: the servers of the running cluster that these hosts join."""
     findings: list[Finding] = []
-    profile = profile_for(cluster.engine)
     for host in cluster.hosts:
-        findings += _host(host, facts[host.name], secrets, profile, repairs=repairs)
+        findings += _host(host, facts[host.name], secrets, repairs=repairs)
+    findings += _servers(cluster, facts, repairs=repairs, members=members)
     findings += check_hosts({host.name: facts[host.name] for host in cluster.hosts})
     if even := even_number(len(cluster.hosts)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
         findings.append(warning(cluster.name, "voters", even, fix))
     servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
-    findings += _unique(servers, "server_uuid", "delete auto.cnf in this host's data directory and restart mysqld")
-    findings += _compatible(servers)
     if cluster.engine is Engine.GROUP:
         findings += _existing_group(cluster, facts, servers)
-    configured = {
-        name: mysql for name, mysql in servers.items() if not is_to_be_configured(facts[name], repairs=repairs)
-    }
-    findings += _unique(configured, "server_id", _SETTING_FIX)
     return findings
+
+
+def _servers(
+    cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, repairs: bool, members: Others | None
+) -> Iterator[Finding]:
+    """Judge each mysqld by the table of requirements."""
+    servers = [
+        server_of(host, found.mysql, cluster.engine, is_set_up=found.config is not None, options=_options(found))
+        for host in cluster.hosts
+        if (found := facts[host.name]).mysql is not None
+    ]
+    outside = members or Others()
+    are_all = outside.are_all and len(servers) == sum(host.has_mysql for host in cluster.hosts)
+    for server in servers:
+        others = Others([*outside.servers, *(other for other in servers if other is not server)], are_all)
+        is_planned = is_to_be_configured(facts[server.name], repairs=repairs)
+        is_lenient = repairs and server.is_set_up and members is None
+        yield from check_server(server, others, is_planned=is_planned, is_lenient=is_lenient)
+
+
+def _options(found: HostFacts) -> dict[str, str]:
+    """Return what mysqld's option files say now."""
+    if found.startup is None or found.mysql is None:
+        return {}
+    with contextlib.suppress(MySQLError):  # a version that raftctl does not support
+        return {one.name: one.value for one in found.startup.options(ServerVersion.parse(found.mysql.version))}
+    return {}
 
 
 def _existing_group(
@@ -112,9 +103,7 @@ def is_to_be_configured(found: HostFacts, *, repairs: bool = False) -> bool:
     return found.startup is not None and (repairs or found.config is None)
 
 
-def _host(
-    host: InventoryHost, found: HostFacts, secrets: Secrets, profile: EngineProfile, *, repairs: bool
-) -> Iterator[Finding]:
+def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: bool) -> Iterator[Finding]:
     if found.error:
         yield failure(host.name, "host", found.error, found.hint)
         return
@@ -132,33 +121,12 @@ def _host(
         yield failure(host.name, "mysql", *_explain_login(host, found))
         return
     yield passed(host.name, "mysql", f"answers at {host.mysql_socket}")
-    yield from _version(host, found.mysql, profile)
     if found.startup_error:
         yield failure(
             host.name, "settings", f"cannot read mysqld's option files: {found.startup_error}", "run it as root"
         )
     if is_to_be_configured(found, repairs=repairs):
-        if found.mysql.group is not None:  # a running MySQL group is adopted without restarting mysqld
-            yield from _network(host, found.mysql)
-        else:
-            yield from _port(host, found.mysql)
-            yield from _address(host, found, found.mysql)
-    else:
-        if not failures(findings := list(_settings(host, _as_after_a_start(found.mysql)))):
-            shown = ("gtid_mode", "binlog_format", "sync_binlog")
-            values = ", ".join(f"{name} {found.mysql.variables.get(name, '?')}" for name in shown)
-            yield passed(host.name, "settings", f"correct ({values} ...)")
-        yield from findings
-        yield from _plugins(host, found.mysql, profile)
-        yield from _network(host, found.mysql)
-    yield from _login(host, found.mysql)
-    yield from _data(host, found.mysql)
-    if found.mysql.tables is not None:
-        is_new = found.config is None and found.mysql.group is None
-        yield from check_tables(host, found.mysql.tables, profile, is_new=is_new)
-    if found.mysql.group is not None and profile.engine is not Engine.GROUP:
-        fix = "set `engine: group` in the inventory, or run STOP GROUP_REPLICATION"
-        yield failure(host.name, "data", "mysqld is a member of a MySQL group", fix)
+        yield from _address(host, found, found.mysql)
 
 
 def _certificate(host: InventoryHost, found: HostFacts) -> Iterator[Finding]:
@@ -214,173 +182,9 @@ def _explain_login(host: InventoryHost, found: HostFacts) -> tuple[str, str]:
     return found.mysql_error, fix
 
 
-def _version(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> Iterator[Finding]:
-    try:
-        version = ServerVersion.parse(mysql.version)
-    except MySQLError as error:
-        yield failure(host.name, "version", str(error), error.hint)
-        return
-    if version < profile.minimum_version:
-        what = f"MySQL {mysql.version} is too old for `engine: {profile.engine}`"
-        fix = f"upgrade to {profile.minimum_version} or later, which has {profile.minimum_version_has}"
-        yield failure(host.name, "version", what, fix)
-    else:
-        yield passed(host.name, "version", f"MySQL {mysql.version}")
-
-
-def in_use(mysql: ServerFacts) -> bool:
-    """Whether applications seem to write to the server: it is writable and has GTIDs."""
-    return mysql.variables.get("read_only", "") in ("OFF", "0") and bool(mysql.gtid_executed)
-
-
-def _as_after_a_start(mysql: ServerFacts) -> ServerFacts:
-    """Return the facts with super_read_only set to ON, if the server is a working primary.
-
-    With the real value (OFF), bootstrap would restart the primary only to turn this setting on."""
-    if not in_use(mysql):
-        return mysql
-    return msgspec.structs.replace(mysql, variables=mysql.variables | {"super_read_only": "ON"})
-
-
-def _settings(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
-    for setting in _wrong_settings(mysql):
-        report = failure if setting.name in REQUIRED_SETTINGS else warning
-        actual = mysql.variables.get(setting.name) or "unknown"
-        expected = "ON" if setting.name == "log_bin" else setting.value
-        what = f"{setting.name} is {actual}, but must be {expected}, so that {setting.why}"
-        yield report(host.name, "settings", what, _SETTING_FIX)
-
-
-def _wrong_settings(mysql: ServerFacts) -> list[Setting]:
-    """Return the required and advised settings that have a wrong value."""
-    everything = member_settings(version=(9, 0, 0), server_id=1, report_host="", report_port=0, admin_port=0)
-    ignored = NOT_IN_A_GROUP if mysql.group is not None else ()
-    return [
-        setting
-        for setting in everything
-        if setting.name in (*REQUIRED_SETTINGS, *ADVISED_SETTINGS)
-        and setting.name not in ignored
-        and not _same(setting.name, mysql.variables.get(setting.name, ""), setting.value)
-        # After SET GLOBAL, the value at the next start is unknown.
-        and not SWITCHED_SETTINGS.get(setting.name, frozenset()) & mysql.dynamic
-    ]
-
-
-def _same(name: str, actual: str, expected: str) -> bool:
-    if name == "log_bin":
-        return actual == "ON"  # the variable is ON or OFF, the option is a file name
-    if expected in _SWITCHES:
-        return _WORDS.get(actual, actual.upper()) == expected
-    return actual.upper() == expected.upper()
-
-
-def _plugins(host: InventoryHost, mysql: ServerFacts, profile: EngineProfile) -> Iterator[Finding]:
-    # Members of an adopted group load the semi-sync plugins only at their next start, and work without them.
-    required = {name: file for name, file in profile.plugins.items() if mysql.group is None or name not in PLUGINS}
-    missing = [plugin for plugin in required if plugin not in mysql.plugins]
-    if missing:
-        fix = f"set plugin_load_add = '{';'.join(required.values())}' in the option file, then restart mysqld"
-        yield failure(host.name, "plugins", f"not loaded: {', '.join(missing)}", fix)
-
-
-def _port(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
-    port = mysql.variables.get("port", "")
-    if port != str(host.mysql_port):
-        yield failure(
-            host.name,
-            "network",
-            f"the mysqld at {host.mysql_socket} listens on port {port}, the inventory says {host.mysql_port}",
-            "set raftctl_mysql_port, or raftctl_mysql_socket if it is another mysqld",
-        )
-
-
 def _address(host: InventoryHost, found: HostFacts, mysql: ServerFacts) -> Iterator[Finding]:
     """If mysqld listens only on loopback, check that bootstrap can add another address."""
     bound = mysql.variables.get("bind_address", "*")
     if is_loopback_only(bound) and host.address not in LOOPBACK and not found.addresses:
         what = f"mysqld listens only on {bound}, and the host has no address that other members can reach"
         yield failure(host.name, "network", what, "set bind_address = ADDRESS in the option file of mysqld")
-
-
-def _network(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
-    bound = mysql.variables.get("bind_address", "*")
-    if _same("", mysql.variables.get("skip_networking", "OFF"), "ON"):
-        yield failure(host.name, "network", "mysqld does not listen on the network", "remove skip_networking")
-    elif wrong := list(_port(host, mysql)):
-        yield from wrong
-    elif is_loopback_only(bound) and host.address not in LOOPBACK:
-        fix = f"set bind_address = {bound},{host.address} in the option file of mysqld"
-        yield failure(host.name, "network", f"mysqld listens only on {bound}: other members cannot reach it", fix)
-    if not mysql.tls:
-        fix = "mysqld creates certificates at its first start: see ssl_cert and auto_generate_certs"
-        yield failure(host.name, "network", "mysqld offers no TLS, which replication needs", fix)
-    elif not mysql.verifiable:
-        what = "replicas cannot verify mysqld's certificate: it has expired, or ssl_ca lacks its issuer"
-        fix = "renew it or add its issuer to the ssl_ca file, then run ALTER INSTANCE RELOAD TLS"
-        yield failure(host.name, "network", what, fix)
-
-
-def _login(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
-    if mysql.own_account:
-        yield passed(host.name, "privileges", "raftctl's own account works")
-    elif not mysql.missing_privileges:
-        yield passed(host.name, "privileges", "the DBA's account can create raftctl's accounts")
-    else:
-        what = f"the DBA's account cannot grant {', '.join(mysql.missing_privileges)} (roles were not checked)"
-        yield warning(host.name, "privileges", what, "set mysql.admin_user to an account such as root")
-
-
-def _data(host: InventoryHost, mysql: ServerFacts) -> Iterator[Finding]:
-    for channel in mysql.channels:
-        if channel.name:
-            what = f"replicates from {channel.source_host}:{channel.source_port} on the channel {channel.name!r}"
-            fix = "a member can have only one source. If this one is not needed: RESET REPLICA ALL FOR CHANNEL ..."
-            yield failure(host.name, "data", what, fix)
-
-
-def check_tables(host: InventoryHost, tables: UserTables, profile: EngineProfile, *, is_new: bool) -> Iterator[Finding]:
-    """Report non-InnoDB tables. Also report tables without a primary key, if the engine needs one."""
-    is_strict = profile.refuses_unsafe_tables
-    report = failure if is_strict and is_new else warning
-    refused = "a MySQL group refuses to write to them"
-    if tables.not_innodb:
-        why = refused if is_strict else "a crash can damage them, and CLONE does not copy their rows"
-        what = f"tables that do not use InnoDB: {', '.join(tables.not_innodb)}; {why}"
-        yield report(host.name, "data", what, "ALTER TABLE ... ENGINE=InnoDB")
-    if is_strict and tables.without_key:
-        what = f"tables without a primary key: {', '.join(tables.without_key)}; {refused}"
-        yield report(host.name, "data", what, "ALTER TABLE ... ADD PRIMARY KEY ...")
-    elif not tables.not_innodb:
-        total = tables.total
-        yield passed(host.name, "data", f"{total} tables, all in InnoDB" if total else "no tables yet")
-
-
-def _compatible(servers: Mapping[str, ServerFacts]) -> Iterator[Finding]:
-    """Warn about different MySQL versions, which are normal only during an upgrade.
-
-    A replica must not be older than its source, and CLONE needs the same series (8.4) on both sides.
-    https://dev.mysql.com/doc/refman/8.4/en/replication-compatibility.html"""
-    versions: dict[str, ServerVersion] = {}
-    for host, mysql in servers.items():
-        with contextlib.suppress(MySQLError):
-            versions[host] = ServerVersion.parse(mysql.version)
-    newest = max(versions, key=lambda host: versions[host], default="")
-    for host, found in versions.items():
-        if found.can_clone(versions[newest]):
-            continue
-        what = f"MySQL {servers[host].version} is older than {newest}'s {servers[newest].version}"
-        why = "it cannot copy data from or to that server"
-        if found[:2] < versions[newest][:2]:
-            why = "it cannot replicate from that server, nor copy data from or to it"
-        yield warning(host, "version", f"{what}: {why}", "upgrade it with playbooks/upgrade.yml")
-
-
-def _unique(servers: Mapping[str, ServerFacts], name: str, fix: str) -> Iterator[Finding]:
-    holders: dict[str, list[str]] = defaultdict(list)
-    for host, mysql in servers.items():
-        holders[mysql.variables.get(name, "")].append(host)
-    for value, hosts in holders.items():
-        if len(hosts) == 1:
-            yield passed(hosts[0], "identity", f"{name} {value} is unique")
-        for host in hosts[1:]:
-            yield failure(host, "identity", f"{hosts[0]} also has the {name} {value}", fix)

@@ -7,9 +7,12 @@ from typing import Final
 
 from raftctl.cluster.state import Engine
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.requirements.row import REPAIR, RUN_BOOTSTRAP, Others, Requirement, Section, Server
+from raftctl.mysql.requirements.row import REPAIR, RUN_BOOTSTRAP, Others, Requirement, Section, Seen, Server
 from raftctl.mysql.server_config import Setting, When, member_settings
 from raftctl.mysql.version import MINIMUM
+
+CAN_WAIT: Final = (When.RESTART_LATER, When.RESTART_REPLICA)  # the cluster works until mysqld's next start
+RESTART: Final = "restart mysqld: its option file has the right value"
 
 # Other rows judge the first two. For the rest, every running value can be right: the controller switches them.
 _NO_ROW: Final = frozenset(
@@ -55,7 +58,7 @@ def _row(setting: Setting) -> Requirement:
     )
 
 
-def _judge(setting: Setting, server: Server, _: Others) -> str | None:
+def _judge(setting: Setting, server: Server, _: Others) -> Seen | None:
     name = setting.variable
     if name not in server.facts.variables and (setting.accepts or setting.name != name):
         return None  # this version or distribution does not have it
@@ -68,7 +71,8 @@ def _judge(setting: Setting, server: Server, _: Others) -> str | None:
         actual = server.options.get(name, actual)
     if setting.accepts(actual) if setting.accepts else _is_same(actual, expected):
         return None
-    return f"{name} is {actual or 'not set'}, but must be {expected}"
+    is_pending = setting.when in CAN_WAIT and _is_same(server.options.get(name, ""), expected)
+    return Seen(f"{name} is {actual or 'not set'}, but must be {expected}", RESTART if is_pending else RUN_BOOTSTRAP)
 
 
 def _shows_start_value(name: str, server: Server) -> bool:

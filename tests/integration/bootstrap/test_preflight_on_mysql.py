@@ -11,14 +11,10 @@ import msgspec
 import pytest
 
 from raftctl.bootstrap.checks.finding import Finding, Severity, failures
-from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts
+from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.host_plan import HostPlan
-from raftctl.bootstrap.install import system
-from raftctl.bootstrap.set_up import set_up
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
-from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
@@ -26,6 +22,7 @@ from raftctl.mysql.accounts import ADMIN_USER, create_admin
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.sandbox.host import SandboxHost
 from raftctl.secret import Secret
+from tests.support.bootstrap_builders import configuration
 from tests.support.mysqld import MySQLFactory, RunningMySQL, free_port
 
 pytestmark = pytest.mark.mysql
@@ -34,6 +31,8 @@ SECRETS = Secrets(
     cluster_id="id",
     mysql_key=Secret("k" * 64),
 )
+
+OWN_CONTROLLER = msgspec.structs.replace(configuration(), cluster_id=SECRETS.cluster_id)
 
 
 def cluster_of(server: RunningMySQL, directory: Path, *, port: int | None = None) -> ClusterInventory:
@@ -78,6 +77,8 @@ def test_a_member_as_it_should_be_passes(module_mysqld_factory: MySQLFactory, tm
     assert (found.mysql.own_account, found.mysql.missing_privileges) == (False, ())
     assert not found.mysql.gtid_executed
     assert found.services_error, "there is no supervisor"
+    assert "mysql_clone.so" in (found.mysql.plugin_files or ())
+    assert gather_members(cluster.hosts, SECRETS) == {}, "without raftctl's account, it is no member"
 
 
 def test_raftctls_accounts_and_the_users_tables_are_seen(mysqld_factory: MySQLFactory, tmp_path: Path) -> None:
@@ -103,6 +104,7 @@ def test_raftctls_accounts_and_the_users_tables_are_seen(mysqld_factory: MySQLFa
     own = look(cluster, admin_password="wrong").mysql
     assert own is not None, "raftctl's own account does when the DBA's login fails"
     assert (own.own_account, own.tables) == (True, None)
+    assert gather_members(cluster.hosts, SECRETS)["db1"].server_uuid == own.server_uuid
 
 
 def test_the_gtids_of_a_long_life_are_read_whole(mysqld_factory: MySQLFactory, tmp_path: Path) -> None:
@@ -132,7 +134,7 @@ def test_settings_that_lose_writes_fail(mysqld_factory: MySQLFactory, tmp_path: 
         replica_net_timeout=60,
     )
     cluster = cluster_of(server, tmp_path)
-    found = complaints(cluster, look(cluster))
+    found = complaints(cluster, msgspec.structs.replace(look(cluster), config=OWN_CONTROLLER))
     assert {f.what.split()[0] for f in failures(found)} == {
         "sync_binlog",
         "innodb_flush_log_at_trx_commit",
@@ -142,46 +144,6 @@ def test_settings_that_lose_writes_fail(mysqld_factory: MySQLFactory, tmp_path: 
         "skip_replica_start",
     }
     assert [f.what.split()[0] for f in found if f.severity is Severity.WARN] == ["replica_net_timeout"]
-
-
-def restart_in_use(server: RunningMySQL, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let bootstrap restart a server that applications write to. Here, without systemd."""
-    monkeypatch.setattr(system, "apply", lambda *_, **__: server.restart())
-    cluster = cluster_of(server, directory)
-    plan = HostPlan(
-        host=cluster.hosts[0],
-        system=system.SystemPlan(restart_mysqld=True),
-        admin_account=False,
-        files=(),
-        start=False,
-        restart=False,
-        reopen=True,
-    )
-    set_up(plan, cluster, SECRETS, Secret(""), progress=lambda _: None)
-
-
-def test_a_persisted_setting_does_not_survive_the_restart(
-    mysqld_factory: MySQLFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    server = mysqld_factory("db1")
-    with connect(root(server), connect_timeout=10.0, timeout=30) as conn:
-        conn.execute("SET PERSIST sync_binlog = 0")
-        conn.execute("SET PERSIST_ONLY relay_log_recovery = ON")
-    restart_in_use(server, tmp_path, monkeypatch)
-    with connect(root(server), connect_timeout=10.0, timeout=30) as conn:
-        assert conn.query("SELECT @@sync_binlog, @@relay_log_recovery, @@read_only") == [
-            {"@@sync_binlog": 1, "@@relay_log_recovery": 0, "@@read_only": 0}
-        ]
-
-
-def test_a_server_in_use_is_writable_after_its_restart_even_if_its_settings_are_wrong(
-    mysqld_factory: MySQLFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    server = mysqld_factory("db1", sync_binlog=0)  # as if the DBA's own option file was read last
-    with pytest.raises(RefusedError, match="sync_binlog is 0"):
-        restart_in_use(server, tmp_path, monkeypatch)
-    with connect(root(server), connect_timeout=10.0, timeout=30) as conn:
-        assert conn.scalar("SELECT @@read_only") == 0
 
 
 def test_a_wrong_password_a_wrong_port_and_no_server(module_mysqld_factory: MySQLFactory, tmp_path: Path) -> None:

@@ -63,7 +63,9 @@ def test_doctor_reports_the_same_failures(inventory: Path) -> None:
     assert table.stdout.split()[:3] == ["RESULT", "HOST", "CHECK"]
     (row,) = [line for line in table.stdout.splitlines() if "no SSH connection" in line]
     assert row.split()[:3] == ["fail", "db3", "host"]
-    assert "-> " in table.stdout
+    fixes = [line for line in table.stdout.splitlines() if line.lstrip().startswith("-> ")]
+    assert len(fixes) == sum(bool(finding["fix"]) for finding in findings) > 0
+    assert "\\n" not in table.stdout
     assert not (inventory.parent / ".raftctl").exists()
 
 

@@ -9,17 +9,17 @@ import pytest
 
 from raftctl.bootstrap.checks.finding import Finding, Severity, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.preflight import (
-    ADVISED_SETTINGS,
-    REQUIRED_SETTINGS,
-    check_cluster,
-)
+from raftctl.bootstrap.checks.preflight import check_cluster
+from raftctl.bootstrap.checks.server_checks import STOP_BOOTSTRAP, server_of
+from raftctl.bootstrap.checks.startup import Startup
 from raftctl.bootstrap.install.system import Platform
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
-from raftctl.mysql.server_config import PLUGINS, member_settings
+from raftctl.mysql.requirements.row import Others
+from raftctl.mysql.requirements.table import requirements
+from raftctl.mysql.server_config import PLUGINS
 from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts, configuration
@@ -60,7 +60,7 @@ def test_a_mysql_group_needs_its_plugin() -> None:
     facts = {host.name: HostFacts(name=host.name, mysql=a_mysql_facts(1)) for host in CLUSTER.hosts[:1]}
     cluster = msgspec.structs.replace(cluster, hosts=cluster.hosts[:1])
     (complaint,) = [finding for finding in check_cluster(cluster, facts, SECRETS) if finding.severity is Severity.FAIL]
-    assert (complaint.what, "group_replication.so" in complaint.fix) == ("not loaded: group_replication", True)
+    assert (complaint.requirement, "group_replication" in complaint.what) == ("plugins-loaded", True)
 
 
 def test_a_mysql_group_needs_a_communication_stack_that_accounts_can_lock() -> None:
@@ -103,6 +103,7 @@ def test_good_hosts_pass_every_check() -> None:
             "plugins",
             "rpl_semi_sync_source, rpl_semi_sync_replica",
         ),
+        ({"mysql": a_mysql_facts(2, missing_privileges=("CREATE USER",))}, "privileges", "cannot grant CREATE USER"),
         ({"mysql": a_mysql_facts(2, tls=False)}, "network", "mysqld offers no TLS"),
         ({"mysql": a_mysql_facts(2, verifiable=False)}, "network", "replicas cannot verify mysqld's certificate"),
         (
@@ -192,8 +193,7 @@ def test_a_setting_that_was_changed_at_run_time_does_not_fail(switched: str) -> 
     ("server", "what"),
     [
         (a_mysql_facts(2, tables=UserTables(9, ("app.old",))), "tables that do not use InnoDB: app.old"),
-        (a_mysql_facts(2, missing_privileges=("CREATE USER",)), "the DBA's account cannot grant CREATE USER"),
-        (a_mysql_facts(2, version="8.0.36"), "MySQL 8.0.36 is older than db1's 8.4.3: it cannot replicate"),
+        (a_mysql_facts(2, version="8.0.36"), "MySQL 8.0.36 is older than db1's 8.4.3"),
     ],
 )
 def test_warnings(server: ServerFacts, what: str) -> None:
@@ -217,13 +217,6 @@ def test_the_clusters_own_controller_passes() -> None:
     assert not failures(findings(config=own))
 
 
-def test_every_checked_setting_is_in_the_option_file() -> None:
-    names = {
-        s.name for s in member_settings(version=(9, 0, 0), server_id=1, report_host="", report_port=0, admin_port=0)
-    }
-    assert {*REQUIRED_SETTINGS, *ADVISED_SETTINGS} <= names
-
-
 PLATFORM = Platform(
     python=(3, 13), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/mysql/conf.d"
 )
@@ -237,3 +230,66 @@ def test_an_interrupted_adoption_can_go_on_with_its_writable_server() -> None:
         server, variables=server.variables | {"read_only": "OFF", "super_read_only": "OFF"}
     )
     assert not failures(findings(mysql=server, platform=PLATFORM, config=own))
+
+
+def with_variables(number: int, **variables: str) -> ServerFacts:
+    server = a_mysql_facts(number)
+    return msgspec.structs.replace(server, variables=server.variables | variables)
+
+
+def results(found: list[Finding]) -> dict[str, Severity]:
+    return {finding.requirement: finding.severity for finding in found if finding.severity is not Severity.PASS}
+
+
+OWN = msgspec.structs.replace(configuration(), cluster_id=SECRETS.cluster_id)
+NO_FILES = Startup(places=(), files={})
+
+
+def test_the_rows_that_stop_bootstrap_exist() -> None:
+    assert {row.name for engine in Engine for row in requirements(engine)} >= STOP_BOOTSTRAP
+
+
+def test_a_repair_fails_only_on_a_host_that_is_set_up() -> None:
+    server = with_variables(2, performance_schema="OFF", replica_skip_errors="all")
+    assert results(findings(mysql=server, startup=NO_FILES)) == {}
+    assert results(findings(mysql=server, startup=NO_FILES, config=OWN)) == {
+        "performance_schema": Severity.FAIL,
+        "replica_skip_errors": Severity.WARN,
+    }
+
+
+def test_an_adopted_primary_passes_before_its_restart() -> None:
+    text = b"[mysqld]\nskip_replica_start = ON\nrelay_log_recovery = OFF\nadmin_address = 127.0.0.1\n"
+    startup = Startup(places=("/my.cnf",), files={"/my.cnf": text})
+    server = with_variables(2, skip_replica_start="OFF", relay_log_recovery="ON", admin_address="")
+    assert results(findings(mysql=server, startup=startup, config=OWN)) == {}
+
+
+@pytest.mark.parametrize(("role", "severity"), [(MemberRole.DATA, Severity.FAIL), (MemberRole.ASYNC, Severity.WARN)])
+def test_a_member_that_cannot_be_promoted(role: MemberRole, severity: Severity) -> None:
+    cluster = msgspec.structs.replace(CLUSTER, hosts=(msgspec.structs.replace(CLUSTER.hosts[1], role=role),))
+    delayed = a_mysql_facts(2, channels=(ReplicationChannel("", "h", 1, delay_seconds=60),))
+    found = check_cluster(cluster, {"db2": HostFacts(name="db2", mysql=delayed)}, SECRETS)
+    assert results(found) == {"delayed-replica": severity}
+
+
+def test_a_difference_does_not_keep_bootstrap_from_upgrading_a_running_cluster() -> None:
+    facts = {
+        "db1": HostFacts(name="db1", mysql=with_variables(1, collation_server="a"), config=OWN),
+        "db2": HostFacts(name="db2", mysql=with_variables(2, collation_server="b"), config=OWN),
+        "w1": HostFacts(name="w1"),
+    }
+    assert results(check_cluster(CLUSTER, facts, SECRETS)) == {"same-character-set": Severity.FAIL}
+    assert results(check_cluster(CLUSTER, facts, SECRETS, repairs=True)) == {"same-character-set": Severity.WARN}
+
+
+@pytest.mark.parametrize("config", [None, OWN])
+def test_a_newcomer_is_compared_with_the_members(config: Any) -> None:
+    primary = with_variables(1, lower_case_table_names="1", read_only="OFF")
+    member = server_of(
+        CLUSTER.hosts[0], msgspec.structs.replace(primary, gtid_executed=SOME), Engine.SEMI_SYNC, is_set_up=True
+    )
+    alone = msgspec.structs.replace(CLUSTER, hosts=CLUSTER.hosts[1:2])
+    facts = {"db2": HostFacts(name="db2", mysql=with_variables(2, lower_case_table_names="0"), config=config)}
+    found = check_cluster(alone, facts, SECRETS, repairs=True, members=Others([member]))
+    assert results(found) == {"same-table-name-case": Severity.FAIL}
