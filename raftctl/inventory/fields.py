@@ -30,6 +30,11 @@ _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 SETTINGS_HINT = "correct it: docs/reference/settings.md explains all settings"
+COMMENT_HINT = "in an INI section [GROUP:vars], a comment becomes part of the value: move it to a line of its own"
+
+
+def has_comment(value: Any) -> bool:
+    return isinstance(value, str) and re.search(r"\s[#;]", value) is not None
 
 
 def fault(path: tuple[str, ...], what: str, *, hint: str = SETTINGS_HINT) -> NoReturn:
@@ -96,6 +101,8 @@ class Fields:
         return (*self._origins.get(name, self._path), name)
 
     def fault(self, key: str, what: str, *, hint: str = SETTINGS_HINT) -> NoReturn:
+        if hint == SETTINGS_HINT and has_comment(self._values.get(key)):
+            hint = COMMENT_HINT
         fault(self.path(key), what, hint=hint)
 
     def raw(self, key: str) -> Any:
@@ -144,8 +151,8 @@ class Fields:
         value = self.raw(key)
         if value is None:
             return default
-        if isinstance(value, str) and re.fullmatch(r"[+-]?[0-9]{1,18}", value):
-            value = int(value)
+        if isinstance(value, str | float) and (whole := re.fullmatch(r"([+-]?[0-9]{1,18})(\.0)?", str(value))):
+            value = int(whole[1])
         if not isinstance(value, int) or isinstance(value, bool):
             self.fault(key, f"must be a whole number, not {_kind(value)}")
         if not low <= value <= high:

@@ -24,7 +24,7 @@ NESTING_MAX = 50
 
 _RANGE = re.compile(r"\[([^\[\]:]*):([^\[\]:]*)(?::([^\[\]:]*))?\]")
 _WITH_PORT = re.compile(r"(?:\[([^\[\]]*:[^\[\]]*:[^\[\]]*|[\w.-]+)\]|((?:[^:\[\]]|\[[^\]]*\])+)):([0-9]{1,9})")
-_FOR_ANCHORS = ("x-", ".", "_")  # keys that start like this only hold YAML anchors
+FOR_ANCHORS = ("x-", ".", "_")  # keys that start like this only hold YAML anchors
 _GROUP_KEYS = ("hosts", "children", "vars")
 
 
@@ -161,7 +161,7 @@ class GroupTree:
         try:
             sections = mapping(body, path)
         except UsageError as error:
-            group.faults += [] if name.startswith(_FOR_ANCHORS) else [error]
+            group.faults += [] if name.startswith(FOR_ANCHORS) else [error]
             return
         for key, content in sections.items():
             if key == "vars":
@@ -179,7 +179,7 @@ class GroupTree:
                     if child not in group.children:
                         group.children.append(child)
                     self._read(child, child_body, path)
-            elif not key.startswith(_FOR_ANCHORS) and not name.startswith(_FOR_ANCHORS):
+            elif not key.startswith(FOR_ANCHORS) and not name.startswith(FOR_ANCHORS):
                 hint = suggestion(key, _GROUP_KEYS) + " (variables go under vars)"
                 group.faults.append(UsageError(f"{' -> '.join((*path, key))}: is not a section of a group", hint=hint))
                 is_cluster = key == "raftctl" or (isinstance(content, Mapping) and "raftctl" in content)

@@ -21,7 +21,7 @@ from raftctl.inventory import mistakes, model, relations
 from raftctl.inventory.ansible_config import is_safe
 from raftctl.inventory.fields import Fields, fault, format_duration, mapping, suggestion
 from raftctl.inventory.group_settings import CHANGEABLE, group_settings, refuse_group_setting
-from raftctl.inventory.groups import GroupTree, Origin
+from raftctl.inventory.groups import FOR_ANCHORS, GroupTree, Origin
 from raftctl.inventory.model import (
     AdminLogin,
     ClusterInventory,
@@ -113,12 +113,16 @@ def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Invento
 def inventory_from(tree: GroupTree, path: Path) -> Inventory:
     """Build the model from the groups read from `path`. Raises UsageError."""
     names = [name for name in tree.groups if "raftctl" in tree.variables_of_group(name)]
+    names = [name for name in names if tree.hosts_of(name) or not name.startswith(FOR_ANCHORS)]
     tree.raise_faults(names)
     near = [
         f"{name} -> vars -> {variable}: did you mean raftctl?"
         for name in tree.groups
         for variable in tree.variables_of_group(name)
-        if name not in names and "_" not in variable[5:] and mistakes.resembles_raftctl(variable)
+        if name not in names
+        and variable != "raftctl"
+        and "_" not in variable[5:]
+        and mistakes.resembles_raftctl(variable)
     ]
     if not names:
         raise UsageError(

@@ -8,11 +8,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
 from raftctl.errors import UsageError
-from raftctl.inventory.fields import fault
+from raftctl.inventory.fields import COMMENT_HINT, fault, has_comment
 from raftctl.inventory.groups import Origin
 from raftctl.inventory.model import ClusterInventory
 
 PLAYBOOK_VARIABLES: Final = ("raftctl_cluster", "raftctl_command")
+_OF_THE_CLUSTER: Final = ("engine", "durability", "failover", "hooks", "monitoring", "group")
 _COMMON_NAMES: Final = ("mysql", "monitoring", "hooks")  # other roles use these too
 _CONNECTION: Final = (
     *("ansible_host", "ansible_port", "ansible_user", "ansible_connection", "ansible_become"),
@@ -37,9 +38,10 @@ def check_names(host: str, variables: Mapping[str, Origin], settings: Collection
             if origin.path[-1] == host:
                 fault(where, "cannot be set on a host", hint="set it in the vars of a group")
         elif variable.startswith("raftctl"):
-            if variable[7] != "_":
+            if variable[7] != "_" or variable[8:].startswith(_OF_THE_CLUSTER):
                 hint = "write the cluster's settings as one mapping, such as raftctl: {failover: {automatic: false}}"
-                fault(where, "is not a setting: raftctl's settings start with raftctl_", hint=hint)
+                what = "a host has no such setting" if variable[7] == "_" else "raftctl's settings start with raftctl_"
+                fault(where, f"is not a setting: {what}", hint=hint)
         else:
             prefix, _, rest = variable.lower().replace("raft_ctl", "raftctl").partition("_")
             if rest in settings and resembles_raftctl(prefix):
@@ -84,6 +86,8 @@ def misplaced(
 def without_effect(variables: Mapping[str, Origin]) -> Iterator[str]:
     """Yield a warning for each of a host's variables that looks as if raftctl used it."""
     for name, origin in variables.items():
+        if (name.startswith("raftctl_") or name.endswith("private_key_file")) and has_comment(origin.value):
+            yield f"{' -> '.join(origin.path)} -> {name}: seems to end in a comment; {COMMENT_HINT}"
         why = _UNUSED.get(name)
         if name == "ansible_become_method" and str(origin.value).rpartition(".")[2] != "sudo":
             why = "raftctl becomes root with sudo"

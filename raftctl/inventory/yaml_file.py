@@ -100,6 +100,8 @@ def parse_yaml(data: bytes, *, name: str, repeats: bool = False) -> Any:
         mark = error.problem_mark or error.context_mark
         where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
         hint = "check the indentation, colons and quotes there"
+        if "\N{NO-BREAK SPACE}".encode() in data:
+            hint += "; the text also contains a no-break space (U+00A0), which YAML does not take for a space"
         parts = [part for part in (error.context, error.problem) if part and not part.startswith("while ")]
         raise UsageError(f"{name}: {where}{', '.join(parts)}", hint=hint) from None
     except yaml.reader.ReaderError as error:

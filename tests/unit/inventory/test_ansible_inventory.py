@@ -202,6 +202,11 @@ HOSTS = "[orders]\ndb[1:3]\n[orders:vars]\n"
         ("hosts.yml", YAML.replace("vars:", "vars:\n    engine: innodb\n    group: mysql\n    mysql: {port: 1}")),
         ("hosts.yml", YAML.replace("vars:", "vars:\n    failover: {cooldown: 1s}\n    raftctl_command: /r")),
         ("hosts.yml", YAML.replace("vars:", "vars:\n    ansible_connection: smart\n    ansible_ssh_common_args: ''")),
+        (
+            "hosts.yml",
+            "x-cluster: &c {vars: {raftctl: {failover: {automatic: no}}}}\norders: {<<: *c, hosts: 'db[1:3]'}",
+        ),
+        ("hosts.yml", YAML.replace("vars:", "vars:\n    ansible_port: 22.0")),
         ("hosts.json", json.dumps(JSON, indent="\t")),
         ("hosts.ini", HOSTS + 'raftctl={"failover": {"automatic": false}}'),
         ("hosts.ini", HOSTS + "raftctl = {'failover': {'automatic': False}}"),
@@ -229,6 +234,7 @@ def with_variables(tmp_path: Path, variables: str) -> Inventory:
         ("raftctl: {engine: group}\ndurability_policy: available", "durability_policy must be under `raftctl:`"),
         ("raftctl:\nraftclt_role: witness", "raftclt_role: is not a setting"),
         ("raftctl:\nraftctl.engine: group", "raftctl.engine: is not a setting"),
+        ("raftctl:\nraftctl_failover_automatic: false", "a host has no such setting"),
         ("raftctl: '{{ settings }}'", "raftctl: is a template"),
         ("raftctl: {mysql: {socket: '/{{ inventory_hostname }}'}}", "gives different values"),
         ("raftctl:\nansible_user: '{% if a %}b{% endif %}'", "ansible_user: is a template"),
@@ -244,7 +250,9 @@ def test_a_setting_is_never_lost_silently(tmp_path: Path, variables: str, messag
         with_variables(tmp_path, variables)
 
 
-@pytest.mark.parametrize("variable", ["ansible_usr: a", "ansible_password: a", "mysql: {port: 1}", "role: witness"])
+@pytest.mark.parametrize(
+    "variable", ["ansible_usr: a", "ansible_password: a", "mysql: {port: 1}", "role: witness", "raftctl_zone: 'a # b'"]
+)
 def test_a_doubtful_variable_is_a_warning(tmp_path: Path, variable: str) -> None:
     (warning,) = with_variables(tmp_path, f"raftctl: {{}}\nansible_become_user: root\n{variable}").warnings
     assert warning.startswith(f"orders -> vars -> {variable.partition(':')[0]}: ")
