@@ -86,7 +86,7 @@
 
     - name: Name the backup after the current time
       ansible.builtin.set_fact:
-        backup_name: "{{ inventory_hostname }}-{{ now(utc=true, fmt='%Y%m%dT%H%M%SZ') }}"
+        backup_name: "{{ inventory_hostname[:200] }}-{{ now(utc=true, fmt='%Y%m%dT%H%M%SZ') }}"
 
     - name: Set the directory of the copy
       ansible.builtin.set_fact:
