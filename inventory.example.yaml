@@ -37,9 +37,9 @@ all:
             enabled: true                      # Prometheus metrics at https://HOST:8008/metrics
 
           mysql:
-            port: 3306
-            socket: /run/mysqld/mysqld.sock
-            service: mysql.service             # mysqld's systemd unit
+            # port: 3306                       # example. raftctl finds these three on each host, unless you name them
+            # socket: /run/mysqld/mysqld.sock
+            # service: mysql.service           # mysqld's systemd unit
             admin_user: root                   # creates raftctl's own accounts at bootstrap. Its password:
             # admin_password_file: /root/.mysql-password   # example; mode 0600. Or set
                                                # RAFTCTL_MYSQL_PASSWORD; neither for socket authentication

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
+from raftctl.bootstrap.checks.service import check_apparmor
 from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import RefusedError
@@ -65,6 +66,7 @@ def plan_servers(
             findings.append(failure(name, "settings", str(error), error.hint))
         else:
             findings += _findings(plans[name], is_primary=name == primary, is_needed=is_needed)
+            findings += check_apparmor(name, found.service, plans[name].option_file)
     return plans, findings
 
 

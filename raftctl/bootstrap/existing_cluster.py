@@ -20,7 +20,7 @@ from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.versions import Versioned, require_known
 from raftctl.errors import NoQuorumError, RefusedError
 from raftctl.inventory.group_settings import with_kept
-from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, dump_secrets
 from raftctl.secret import fingerprint
 
@@ -81,7 +81,7 @@ def with_uids(listed: Mapping[str, Member], known: Mapping[str, Member]) -> dict
 
 def check_members(cluster: ClusterInventory, existing: Mapping[str, Member]) -> None:
     """Refuse an inventory with other members than `existing`. Raises RefusedError."""
-    listed = cluster.members()
+    listed = cluster.with_ports(mysql_ports(existing)).members()
     differences = [f"{name} is not in the inventory" for name in sorted(existing.keys() - listed.keys())]
     differences += [f"{name} is not in the cluster" for name in sorted(listed.keys() - existing.keys())]
     for name in sorted(listed.keys() & existing.keys()):

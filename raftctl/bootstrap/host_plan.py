@@ -73,7 +73,7 @@ def plan_host(
         joins=found.config.joins if found.config else joins,
     )
     files = missing_files(reach(host), _files(config, host, credentials, now=now))
-    system = plan_system(host, reach(host), found.platform)
+    system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
     return HostPlan(
         host=host,
         system=system,

@@ -8,18 +8,29 @@ import sys
 from typing import Final
 
 import raftctl
-from raftctl import errors
+from raftctl import errors, socket_owner
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import read_platform
 from raftctl.hosts import base, held_process, local_services, services, supervised, systemd
-from raftctl.hosts.reach import reach
+from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import admin_port
 
 COMMAND_SECONDS: Final = 30.0
 # Each of these imports only the standard library and those before it.
-_KILL_MODULES: Final = (raftctl, errors, base, services, systemd, supervised, local_services, held_process, admin_port)
+_KILL_MODULES: Final = (
+    raftctl,
+    errors,
+    socket_owner,
+    base,
+    services,
+    systemd,
+    supervised,
+    local_services,
+    held_process,
+    admin_port,
+)
 _KILL: Final = """import json, sys, types
 for name, source in json.load(sys.stdin).items():
     sys.modules[name] = types.ModuleType(name)
@@ -31,7 +42,7 @@ from raftctl.mysql.admin_port import mysqld_listens
 supervisor, unit, socket, state, port, seconds = sys.argv[1:]
 services = local_services(socket_path=supervisor, mysqld_unit=unit)
 try:
-    MysqldKiller(services, socket, lambda: mysqld_listens(state, int(port)), float(seconds)).kill()
+    MysqldKiller(services, socket, lambda: mysqld_listens(state, int(port)), float(seconds), unit).kill()
 except HostError as error:
     sys.exit(str(error))
 """
@@ -50,7 +61,7 @@ def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:
     """Run `MysqldKiller.kill` on the host. Raises HostError unless its mysqld has ended.
 
     This sends the code along, because the host may have an earlier raftctl, or none."""
-    machine = reach(host)
+    machine, host = reach(host), located(host)
     target = None if host.services else read_platform(machine, host).target
     if target and (problem := runtime.unsuitable(target)):
         raise errors.HostError(f"{host.name}: cannot kill mysqld: {problem}", hint="or power the host off")

@@ -16,7 +16,7 @@ from raftctl import __version__
 from raftctl.bootstrap import formation, renewal
 from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
-from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, gather_all
+from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.reachability import check_reachability
 from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
@@ -95,6 +95,7 @@ def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> li
     invalid."""
     credentials, new = own_files.prepare(cluster.credentials, cluster.name, now=dt.datetime.now(dt.UTC))
     facts = gather_all(cluster, credentials.secrets, admin_secret(cluster.admin), timeout=timeout)
+    cluster = as_found(cluster, facts)
     try:
         has_cluster = is_formed(cluster, facts)
     except HostError:
@@ -254,6 +255,7 @@ class _Bootstrap:
             facts, findings = self._settled_facts()
         if failures(findings) and not self._is_blocked:
             raise PreflightError(findings)
+        self._cluster = as_found(self._cluster, facts)
         self._report.warnings = [finding for finding in findings if finding.severity is Severity.WARN]
         return facts
 

@@ -84,7 +84,7 @@ def _host(host: InventoryHost, warnings: list[str]) -> dict[str, Any]:
         "priority": host.priority,
         "connection": host.connection.value,
         "ssh": ssh,
-        "mysql_port": host.mysql_port if host.has_mysql else None,
+        "mysql_port": host.mysql_port if host.has_mysql and "mysql_port" not in host.unnamed else None,
         "raft_port": host.raft_port,
         "api_port": host.api_port,
     }

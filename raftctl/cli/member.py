@@ -144,6 +144,7 @@ def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) 
         show_findings(error.findings)
         raise
     show_findings(newcomer.findings)
+    request.use_address(newcomer.host.member.mysql)
     request.show_copy_warnings()
     if resumes and dry_run:
         show_plan([*changes, f"continue to set up {name} and let it join"], request.options.output)
@@ -330,6 +331,15 @@ class _Request:
         if facts is None:
             raise NoQuorumError(f"no controller answers in cluster {self.cluster.name}", hint="see `raftctl status`")
         return facts.state
+
+    def use_address(self, mysql: str | None) -> None:
+        """Set the MySQL address of the member to be added: the check of its host has found the port."""
+        import msgspec
+
+        from raftctl.cluster.request_bodies import AddRequest
+
+        assert isinstance(self._body, AddRequest)
+        self._body = msgspec.structs.replace(self._body, member=msgspec.structs.replace(self._body.member, mysql=mysql))
 
     def check_passwords(self) -> None:
         """Raise RefusedError if the passwords in the local `secrets.json` are outdated."""

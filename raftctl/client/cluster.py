@@ -16,7 +16,7 @@ import msgspec
 from raftctl import tls
 from raftctl.client.api import ApiClient, NoCertificatesError, in_parallel
 from raftctl.client.dial import dial_from_host
-from raftctl.client.known_servers import known_servers
+from raftctl.client.known_servers import known_servers, with_known_ports
 from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters, require_operator
 from raftctl.client.selection import Selection, Via
 from raftctl.cluster.facts import MemberFacts
@@ -60,7 +60,7 @@ class Cluster:
 
         Takes at most `timeout` seconds, even if members are down. If no controller answers directly, `--via auto` tries
         again through SSH, except if `timeout` is below 6 s. Default time limits: 3 s directly, 45 s through SSH."""
-        members = self.inventory.members()
+        members = with_known_ports(self.inventory).members()
         ways = self._ways(timeout)
         found = []
         for way in ways:
@@ -163,6 +163,7 @@ class Cluster:
         if self.via is not Via.DIRECT:
             answers.update(self._ask_api(way, members, timeout))
         known = known_servers(self.inventory.credentials, answers.values())
+        members = with_known_ports(self.inventory, answers.values()).members()
         if self.via is Via.API:
             return answers
         return answers | self._ask_mysql(members, answers, timeout, known=None if way is self._tunnelled else known)

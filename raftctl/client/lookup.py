@@ -75,8 +75,8 @@ def inventory_file(options: Selection) -> Path:
     except UsageError:
         if options.inventory or os.environ.get("RAFTCTL_INVENTORY") or not UNIT.exists():
             raise
-    found = re.search(r"--config (\S+)", UNIT.read_text())
-    return Path(found[1] if found else f"{model.DIRECTORY}/controller.yaml")
+    found = re.search(r"(?m)^ConditionPathExists=(.+)|--config (\S+)", UNIT.read_text())
+    return Path((found[1] or found[2]).replace("%%", "%") if found else f"{model.DIRECTORY}/controller.yaml")
 
 
 def _own_cluster(path: Path) -> OwnCluster:

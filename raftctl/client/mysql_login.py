@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import socket
+from functools import partial
 from pathlib import Path
 
-from raftctl.errors import UsageError
-from raftctl.hosts.reach import mysql_dialer
+from raftctl.errors import HostError, UsageError
+from raftctl.hosts.reach import located, mysql_dialer
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, InventoryHost
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import ADMIN_USER
@@ -45,7 +47,16 @@ def admin_endpoint(host: InventoryHost, login: AdminLogin, password: Secret) -> 
 
 
 def _endpoint(host: InventoryHost, user: str, password: Secret) -> Endpoint:
-    return Endpoint(user=user, password=password, unix_socket=host.mysql_socket, dial=mysql_dialer(host))
+    try:
+        host = located(host)
+        dial = mysql_dialer(host)
+    except HostError as error:
+        dial = partial(_fail, error)  # callers expect the error at the login
+    return Endpoint(user=user, password=password, unix_socket=host.mysql_socket, unit=host.mysql_service, dial=dial)
+
+
+def _fail(error: HostError, _timeout: float) -> socket.socket:
+    raise error
 
 
 def log_in(endpoint: Endpoint) -> Connection:

@@ -72,12 +72,15 @@ def belongs_in_history(failures: int) -> bool:
     return failures & (failures - 1) == 0
 
 
-def own_endpoint(password: Password, *, socket: str, port: int, directory: str | Path, program: str = "") -> Endpoint:
+def own_endpoint(
+    password: Password, *, socket: str, port: int, directory: str | Path, unit: str = "", program: str = ""
+) -> Endpoint:
     """Return raftctl's login to this host's mysqld. `directory` is the controller's."""
     return Endpoint(
         user=ADMIN_USER,
         password=password,
         unix_socket=socket,
+        unit=unit,
         listens=partial(admin_port.mysqld_listens, directory, port),
         admin_port=partial(admin_port.remembered, directory),
         program=program,
@@ -90,7 +93,7 @@ class FencingEscalation:
     def __init__(self, *, endpoint: Endpoint, services: ServiceManager) -> None:
         self._endpoint = endpoint
         self._conn: Connection | None = None
-        self.killer = MysqldKiller(services, endpoint.unix_socket, endpoint.listens)
+        self.killer = MysqldKiller(services, endpoint.unix_socket, endpoint.listens, unit=endpoint.unit)
         self.executor = ThreadPoolExecutor(1, thread_name_prefix="fencing")
 
     def prepare(self) -> None:

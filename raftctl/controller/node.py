@@ -177,7 +177,9 @@ class Node:
         password = partial(self._password, ADMIN_USER)
         context = MysqldContext(
             me=self.name,
-            endpoint=own_endpoint(password, socket=mysql.socket, port=mysql.port, directory=self._directory),
+            endpoint=own_endpoint(
+                password, socket=mysql.socket, port=mysql.port, directory=self._directory, unit=services.mysqld_unit
+            ),
             services=local_services(socket_path=services.socket, mysqld_unit=services.mysqld_unit),
             directory=self._directory,
             log=self.log,

@@ -4,7 +4,23 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
+
+# RHEL 8 may have no python3, but only python3.11, or only the Python of its own tools.
+_ANY_PYTHON: Final = """for python in python3 /usr/bin/python3.[1-9][0-9] /usr/local/bin/python3.[1-9][0-9] \\
+    /usr/libexec/platform-python; do
+  command -v "$python" >/dev/null && exec "$python" "$@"
+done
+echo "no Python 3 is installed" >&2
+exit 127
+"""
+
+
+def python_command(python: str, script: str, *arguments: str) -> list[str]:
+    """Return the command that runs `script` with a host's `python`. The script must work with Python 3.6."""
+    program = ["sh", "-c", _ANY_PYTHON, "sh"] if python == "python3" else [python]
+    # -I: import nothing from the current directory, which may belong to another user
+    return [*program, "-I", "-c", script, *arguments]
 
 
 class CommandResult(NamedTuple):
@@ -49,5 +65,7 @@ class Host(Protocol):
     def dial_tcp(self, host: str, port: int, *, timeout: float) -> socket.socket:
         """Connect from this host to `host`:`port`. The caller closes the socket."""
 
-    def dial_unix(self, path: str, *, timeout: float) -> socket.socket:
-        """Connect to the Unix socket `path` on this host. Uses the same system user as `run()`."""
+    def dial_unix(self, path: str, *, timeout: float, unit: str = "") -> socket.socket:
+        """Connect to mysqld's Unix socket `path` on this host. Uses the same system user as `run()`.
+
+        Refuses a listener that cannot be the mysqld of `unit`, see `raftctl.socket_owner`."""

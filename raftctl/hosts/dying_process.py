@@ -30,7 +30,7 @@ def watch_threads(pid: int) -> list[int]:
 
     Each descriptor becomes readable when one thread of the process ends. Before Linux 6.9, the list is empty."""
     descriptors = []
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError, AttributeError):  # Python may be built without pidfd_open
         # The list is sorted oldest first. Skip the main thread: Linux reports its end only after all other threads.
         # The last thread ends late, because it frees the memory. Of two threads, at least one is not the last.
         for thread in list(Path(f"/proc/{pid}/task").iterdir())[1:3]:

@@ -5,6 +5,7 @@ Standard library only: the watchdog imports this module, and `force-members` sen
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import select
 import signal
@@ -19,10 +20,13 @@ from typing import Final
 
 from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager, Unit
+from raftctl.socket_owner import require_mysqld
 
 KILL_SECONDS: Final = 5.0
 QUERY_SECONDS: Final = 0.5
 POLL_SECONDS: Final = 0.05
+_EXIT_POLL_SECONDS: Final = 0.005
+_STATE, _THREADS = 0, 17  # field indexes in proc_pid_stat(5), after the process name
 _CREDENTIALS: Final = struct.Struct("3i")  # ucred: process, user, group
 
 
@@ -34,11 +38,15 @@ class HeldProcess:
     """A process handle that never refers to a later process with the same pid.
 
     Checking and killing the process needs neither a service manager nor a disk, so it works even if both hang. See
-    pidfd_open(2). Raises OSError if there is no such process or the system lacks this call."""
+    pidfd_open(2). Before Linux 5.3, the handle is the process's directory in /proc, which is read just before each
+    signal. Raises OSError if there is no such process."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
-        self._descriptor = os.pidfd_open(pid)
+        try:
+            self._descriptor, self._is_pidfd = os.pidfd_open(pid), True
+        except (AttributeError, OSError):  # an older systemd's filter may also forbid the call
+            self._descriptor, self._is_pidfd = _open_in_proc(pid), False
 
     def __del__(self) -> None:
         if hasattr(self, "_descriptor"):
@@ -50,12 +58,12 @@ class HeldProcess:
     def send(self, number: signal.Signals) -> None:
         """Send a signal. Does nothing if the process has ended."""
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self._descriptor, number)
+            self._signal(number)
 
     def kill(self, *, timeout: float) -> None:
         """Send SIGKILL and wait until the process exits. Raises HostError on failure or timeout."""
         try:
-            signal.pidfd_send_signal(self._descriptor, signal.SIGKILL)
+            self._signal(signal.SIGKILL)
         except ProcessLookupError:
             return
         except OSError as error:
@@ -63,10 +71,39 @@ class HeldProcess:
         if not self._ends_within(timeout):
             raise StillExiting(f"process {self.pid} still runs after SIGKILL")
 
+    def _signal(self, number: signal.Signals) -> None:
+        if self._is_pidfd:
+            signal.pidfd_send_signal(self._descriptor, number)
+        elif not self._is_gone():
+            os.kill(self.pid, number)
+
+    def _is_gone(self) -> bool:
+        """Whether /proc shows that all threads have ended. The main thread can be a zombie before the others."""
+        try:
+            with open("stat", "rb", opener=partial(os.open, dir_fd=self._descriptor)) as file:
+                fields = file.read().rpartition(b")")[2].split()
+        except (ProcessLookupError, FileNotFoundError):
+            return True
+        except OSError:
+            return False
+        return fields[_STATE] in (b"Z", b"X") and int(fields[_THREADS]) <= 1
+
     def _ends_within(self, seconds: float) -> bool:
+        if not self._is_pidfd:
+            deadline = time.monotonic() + seconds
+            while not self._is_gone() and time.monotonic() < deadline:
+                time.sleep(_EXIT_POLL_SECONDS)
+            return self._is_gone()
         end = select.poll()
         end.register(self._descriptor, select.POLLIN)
         return bool(end.poll(seconds * 1000))
+
+
+def _open_in_proc(pid: int) -> int:
+    try:
+        return os.open(f"/proc/{pid}", os.O_RDONLY | os.O_DIRECTORY)
+    except FileNotFoundError:
+        raise ProcessLookupError(errno.ESRCH, "No such process") from None
 
 
 @dataclass
@@ -79,6 +116,7 @@ class MysqldKiller:
     unix_socket: str
     listens: Callable[[], bool]
     timeout: float = KILL_SECONDS
+    unit: str = ""  # the name of its systemd unit
     _held: tuple[HeldProcess, bool] | None = field(default=None, init=False)  # True: the service's main process
 
     @property
@@ -151,6 +189,7 @@ class MysqldKiller:
                 stack.callback(os.close, file)
                 probe.setblocking(False)
                 probe.connect(f"/proc/self/fd/{file}")
+                require_mysqld(probe, self.unix_socket, self.unit)
                 found = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         except BlockingIOError:  # its queue of connections is full
             return None, None

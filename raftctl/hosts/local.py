@@ -15,6 +15,7 @@ from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
 from raftctl.inventory.model import PYTHON
+from raftctl.socket_owner import require_mysqld
 
 
 class LocalHost:
@@ -81,12 +82,13 @@ class LocalHost:
         with self._translated(f"cannot connect to {host}:{port}"):
             return socket.create_connection((host, port), timeout)
 
-    def dial_unix(self, path: str, *, timeout: float) -> socket.socket:
+    def dial_unix(self, path: str, *, timeout: float, unit: str = "") -> socket.socket:
         connection = socket.socket(socket.AF_UNIX)
         with self._translated(f"cannot connect to {path}"):
             try:
                 connection.settimeout(timeout)
                 connection.connect(path)
+                require_mysqld(connection, path, unit)
             except BaseException:
                 connection.close()
                 raise

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from raftctl.hosts.base import Host
 from raftctl.hosts.local import LocalHost
+from raftctl.hosts.locate import NotLocated, locate
 from raftctl.hosts.services import ServiceManager
 from raftctl.hosts.supervised import SupervisorServices
 from raftctl.hosts.systemd import SystemdServices
@@ -23,19 +24,29 @@ def reach(host: InventoryHost) -> Host:
     return SSHHost(host.name, host.ssh, shared_connections(), python=host.python)
 
 
+def located(host: InventoryHost) -> InventoryHost:
+    """Return the host with mysqld's unit, socket and port. Raises HostError if the host does not answer.
+
+    What cannot be found keeps its default: a host without a controller and without a running mysqld tells nothing."""
+    try:
+        return locate(reach(host), host) if host.unnamed - {"mysql_port"} else host
+    except NotLocated:
+        return host
+
+
 def mysql_dialer(host: InventoryHost) -> Callable[[float], socket.socket] | None:
     """Return a function that connects to mysqld on a remote host, None if it is local."""
     if host.connection is ConnectionType.LOCAL:
         return None
     machine = reach(host)
-    return lambda timeout: machine.dial_unix(host.mysql_socket, timeout=timeout)
+    return lambda timeout: machine.dial_unix(host.mysql_socket, timeout=timeout, unit=host.mysql_service)
 
 
 def services_of(host: InventoryHost) -> ServiceManager:
-    """Return the service manager of the host: a sandbox's supervisor, or systemd."""
+    """Return the service manager of the host: a sandbox's supervisor, or systemd. Raises HostError."""
     if host.services:
         return SupervisorServices(Path(host.services))
-    machine = reach(host)
+    machine, host = reach(host), located(host)
     return SystemdServices(
         lambda argv, timeout: machine.run(argv, timeout=timeout, check=False), mysqld_unit=host.mysql_service
     )

@@ -7,6 +7,7 @@ login is root. SFTP is not used, because sudo does not apply to it."""
 from __future__ import annotations
 
 import functools
+import inspect
 import select
 import shlex
 import socket
@@ -18,8 +19,9 @@ from typing import Final
 
 import paramiko
 
+from raftctl import socket_owner
 from raftctl.errors import HostError
-from raftctl.hosts.base import CommandResult
+from raftctl.hosts.base import CommandResult, python_command
 from raftctl.hosts.bridge import as_socket
 from raftctl.hosts.services import remaining
 from raftctl.hosts.ssh_connection import SSHConnection, SSHConnections
@@ -55,20 +57,22 @@ mkdir -p -- "$(dirname -- "$1")"
 mkdir -m "$2" -- "$1"
 """
 # Copies between standard input/output and a unix socket. Runs as root, so that MySQL's auth_socket sees root.
+# It runs after the source of `socket_owner`.
 _RELAY: Final = """import os, socket, sys, threading
 s = socket.socket(socket.AF_UNIX)
 try:
     s.connect(sys.argv[1])
+    require_mysqld(s, sys.argv[1], sys.argv[2])
 except OSError as error:
     sys.exit(error.strerror)
 os.write(1, b"+")
 def back():
-    while data := s.recv(65536):
+    for data in iter(lambda: s.recv(65536), b""):
         while data:
             data = data[os.write(1, data):]
     os._exit(0)
 threading.Thread(target=back, daemon=True).start()
-while data := os.read(0, 65536):
+for data in iter(lambda: os.read(0, 65536), b""):
     s.sendall(data)
 """
 
@@ -176,11 +180,12 @@ class SSHHost:
         with self._translated(f"this host cannot connect to {host}:{port}"):
             return as_socket(self._connection().forward(host, port, timeout=timeout))
 
-    def dial_unix(self, path: str, *, timeout: float) -> socket.socket:
+    def dial_unix(self, path: str, *, timeout: float, unit: str = "") -> socket.socket:
         """Connect through a small Python program, which runs in its own SSH session."""
         deadline = time.monotonic() + timeout
         connection = self._connection()
-        command = shlex.join([*self._prefix(connection), self.python, "-I", "-c", _RELAY, path])
+        relay = python_command(self.python, inspect.getsource(socket_owner) + _RELAY, path, unit)
+        command = shlex.join([*self._prefix(connection), *relay])
         with self._translated(f"cannot reach {path}"):
             channel = connection.transport.open_session(timeout=remaining(deadline))
             channel.settimeout(remaining(deadline))

@@ -113,7 +113,8 @@ def _tcp(access: SSHAccess, route: Route) -> socket.socket:
         alias = "" if access.host == route.address else f"{access.host}: "
         raise HostError(f"{alias}no SSH connection to {where}: {reason or error}") from None
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_MILLISECONDS)
+    with contextlib.suppress(AttributeError, OSError):  # only Linux has it
+        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_MILLISECONDS)
     return stream
 
 

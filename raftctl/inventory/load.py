@@ -230,11 +230,21 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         user=mysql.text("admin_user", "root", pattern=r"[^\x00-\x1f\x7f]{1,32}", form="a user name"),
         password_file=mysql.absolute_path("admin_password_file", ""),
     )
+    unnamed = frozenset(f"mysql_{key}" for key in ("port", "socket", "service") if mysql.raw(key) is None)
     mysql.done()
     raft, failover = top.section("raft"), top.section("failover")
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
     hosts = tuple(
-        _host(host, name, tree, path, mysql_port=mysql_port, mysql_socket=mysql_socket, mysql_service=mysql_service)
+        _host(
+            host,
+            name,
+            tree,
+            path,
+            unnamed,
+            mysql_port=mysql_port,
+            mysql_socket=mysql_socket,
+            mysql_service=mysql_service,
+        )
         for host in tree.hosts_of(name)
     )
     engine = top.choice("engine", Engine.SEMI_SYNC)
@@ -278,7 +288,15 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
 
 
 def _host(
-    name: str, cluster: str, tree: GroupTree, path: Path, *, mysql_port: int, mysql_socket: str, mysql_service: str
+    name: str,
+    cluster: str,
+    tree: GroupTree,
+    path: Path,
+    unnamed: frozenset[str],
+    *,
+    mysql_port: int,
+    mysql_socket: str,
+    mysql_service: str,
 ) -> InventoryHost:
     if not is_valid(name):
         fault((cluster, name), f"a host name must be {NAME_RULE}")
@@ -315,6 +333,8 @@ def _host(
         priority=own.integer("priority", 0, low=-PRIORITY_MAX, high=PRIORITY_MAX),
         python=_python(ansible),
     )
+    if host.has_mysql and not host.services:
+        host = msgspec.structs.replace(host, unnamed=frozenset(key for key in unnamed if own.raw(key) is None))
     mistakes.check_names(name, variables, own.known)
     own.done()
     return host

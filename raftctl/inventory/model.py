@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -57,7 +57,9 @@ class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
 
     `address`: where the other members reach it (IP address or name, no port).
     `services`: in a sandbox, the socket of the program that replaces systemd; "" on a host with systemd.
-    `python`: the host's Python interpreter, which may be too old for raftctl itself."""
+    `python`: the host's Python interpreter, which may be too old for raftctl itself.
+    `unnamed`: those of mysql_service, mysql_socket and mysql_port that the inventory leaves out. They have default
+    values until `raftctl.hosts.locate` has found the real ones."""
 
     name: str
     role: MemberRole
@@ -74,6 +76,12 @@ class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
     zone: str
     priority: int
     python: str = PYTHON
+    unnamed: frozenset[str] = frozenset()
+
+    def found(self, **values: str | int) -> InventoryHost:
+        """Return this host with `values` for those of its fields that are `unnamed`."""
+        new = {name: value for name, value in values.items() if name in self.unnamed}
+        return msgspec.structs.replace(self, unnamed=self.unnamed.difference(new), **new)
 
     @property
     def member(self) -> Member:
@@ -141,6 +149,11 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     def members(self) -> dict[str, Member]:
         return {host.name: host.member for host in self.hosts}
 
+    def with_ports(self, ports: Mapping[str, int]) -> ClusterInventory:
+        """Return this cluster with the members' MySQL `ports`, where the inventory names none."""
+        hosts = (host.found(mysql_port=ports[host.name]) if host.name in ports else host for host in self.hosts)
+        return msgspec.structs.replace(self, hosts=tuple(hosts))
+
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     """An inventory file with at least one cluster. `warnings`: what looks wrong, but may be meant for others."""
@@ -163,6 +176,10 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
         if name not in self.clusters:
             raise UsageError(f"{self.path} has no cluster {name}", hint=f"its clusters are {', '.join(names)}")
         return self.clusters[name]
+
+
+def mysql_ports(members: Mapping[str, Member]) -> dict[str, int]:
+    return {name: int(member.mysql.rpartition(":")[2]) for name, member in members.items() if member.mysql}
 
 
 def data_names(hosts: Collection[InventoryHost]) -> tuple[str, ...]:

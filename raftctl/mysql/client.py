@@ -34,6 +34,7 @@ from raftctl.mysql.errors import (
 )
 from raftctl.mysql.masking import masked
 from raftctl.secret import Secret
+from raftctl.socket_owner import ForeignSocket, require_mysqld
 
 Row = dict[str, Any]
 Password = Secret | Callable[[], Secret]
@@ -49,6 +50,7 @@ class Endpoint:
     """Address and account for a MySQL connection.
 
     `unix_socket` has priority over `host` and `port`.
+    `unit`: mysqld's systemd unit. It tells mysqld from another user's program at a socket in /tmp.
     `password`: the password, or a function that returns it at each login.
     `tls`: required for TCP. It can check the server's certificate before the password is sent.
     `dial`: a function that opens `unix_socket` on another host, with a timeout in seconds. May raise HostError.
@@ -61,6 +63,7 @@ class Endpoint:
     host: str = ""
     port: int = 3306
     unix_socket: str = ""
+    unit: str = ""
     tls: ssl.SSLContext | None = None
     dial: Callable[[float], socket.socket] | None = None
     admin_port: Callable[[], int] | None = None
@@ -75,6 +78,13 @@ class _Session(pymysql.connections.Connection):
     """A PyMySQL connection with a deadline per call, not only a timeout per read."""
 
     deadline = float("inf")
+    check_listener: Callable[[socket.socket], None] | None = None
+
+    def _get_server_information(self) -> None:
+        """PyMySQL calls this after it has connected, and before it logs in."""
+        if self.check_listener is not None:
+            self.check_listener(self._sock)  # type: ignore[attr-defined]
+        super()._get_server_information()  # type: ignore[misc]
 
     def allow(self, timeout: float) -> None:
         self.deadline = time.monotonic() + timeout
@@ -233,6 +243,8 @@ def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> C
         defer_connect=True,
     )
     session.allow(connect_timeout)
+    if endpoint.unix_socket and endpoint.dial is None:
+        session.check_listener = lambda sock: require_mysqld(sock, endpoint.unix_socket, endpoint.unit)
     while True:
         try:
             session.connect(_dialled(endpoint, session, connect_timeout))
@@ -294,6 +306,8 @@ def _translate_connect(error: pymysql.MySQLError, where: str) -> MySQLError:
         return ConnectTimeout(f"{where}: the connection attempt timed out", code=code)
     if isinstance(cause, ssl.SSLCertVerificationError):
         return UnknownServer(f"{where}: {cause.args[-1]}, so no password was sent", code=code)
+    if isinstance(cause, ForeignSocket):
+        return ServerGone(f"{where}: {cause.strerror}, so no password was sent", code=code)
     if isinstance(cause, ConnectionRefusedError | FileNotFoundError):
         return ServerGone(f"{where}: no mysqld listens there", code=code)
     kind = KIND_BY_CODE.get(code, ConnectFailed)

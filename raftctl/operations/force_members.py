@@ -22,6 +22,7 @@ from raftctl.bootstrap.existing_cluster import check_passwords_in_use
 from raftctl.bootstrap.on_host import kill_mysqld, run_on_host
 from raftctl.client.api import ApiClient, CallError, split_address
 from raftctl.client.dial import api_of
+from raftctl.client.known_servers import with_known_ports
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.client.waiting import POLL_SECONDS, on_all, wait_for_member
 from raftctl.cluster.codec import from_json, to_json
@@ -80,6 +81,10 @@ def probe_survivors(cluster: ClusterInventory, survivors: Sequence[str]) -> dict
     secrets = _secrets(cluster)
     deadline = time.monotonic() + SURVIVOR_SECONDS
     found = _ask_all(cluster, secrets)
+    # A lost member's mysqld may still answer, on a port that only the survivors know.
+    asked, cluster = with_known_ports(cluster), with_known_ports(cluster, [probe.facts for probe in found.values()])
+    if cluster.members() != asked.members():
+        found = _ask_all(cluster, secrets)
     while True:
         check_passwords_in_use(cluster, [facts for name in survivors if (facts := found[name].facts)], secrets)
         late = [name for name in survivors if _is_incomplete(cluster.host(name), found[name])]
@@ -95,6 +100,7 @@ def _secrets(cluster: ClusterInventory) -> Secrets:
 
 
 def _ask_all(cluster: ClusterInventory, secrets: Secrets) -> dict[str, SurvivorProbe]:
+    cluster = with_known_ports(cluster)
     with ThreadPoolExecutor(max_workers=len(cluster.hosts)) as pool:
         probes = pool.map(lambda host: _ask(cluster, host, secrets), cluster.hosts)
         return dict(zip(cluster.members(), probes, strict=True))
@@ -173,6 +179,7 @@ def force(
     cluster: ClusterInventory, plan: ForcePlan, *, by: str, progress: Progress, timeout: float = TIMEOUT_SECONDS
 ) -> None:
     """Carry out the plan and wait until the new primary is writable. Raises RaftctlError."""
+    cluster = with_known_ports(cluster)
     with own_files.exclusive(cluster.credentials):
         survivors = [cluster.host(name) for name in plan.survivors]
         stopped = [*survivors]  # hosts whose controllers must be started again, even after a failure

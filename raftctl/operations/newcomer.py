@@ -11,7 +11,7 @@ import msgspec
 
 from raftctl.bootstrap import give_back, host_plan, undo
 from raftctl.bootstrap.checks.finding import Finding, failures
-from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts, gather_members
+from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.server_checks import check_server, server_of
 from raftctl.bootstrap.cluster_plan import plan_servers
@@ -20,13 +20,14 @@ from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, install, remove_old_controller, start, stop_units
+from raftctl.client.known_servers import with_known_ports
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.client.waiting import poll
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RaftctlError, RefusedError
-from raftctl.hosts.reach import reach
+from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
@@ -53,8 +54,10 @@ class Newcomer:
         self._admin_password = admin_secret(cluster.admin)
         secrets = self._credentials.secrets
         self.found: HostFacts = gather_facts(cluster, self.host, secrets, self._admin_password)
+        self._cluster = as_found(cluster, {name: self.found})
+        self.host = self._cluster.host(name)
         alone = msgspec.structs.replace(cluster, hosts=(self.host,))
-        hosts = [host for host in cluster.hosts if host.has_mysql and host.name != name]
+        hosts = [host for host in with_known_ports(cluster).hosts if host.has_mysql and host.name != name]
         self.others: dict[str, ServerFacts] = gather_members(hosts, secrets)
         servers = [
             server_of(host, self.others[host.name], cluster.engine, is_set_up=True)
@@ -184,7 +187,7 @@ def retire(cluster: ClusterInventory, name: str) -> None:
 
     mysqld keeps running, read-only and with replication stopped. Raises RaftctlError, for example if mysqld does not
     answer. raftctl is stopped even then."""
-    host = cluster.host(name)
+    host = located(cluster.host(name))  # before its configuration is deleted
     layout = HostLayout(host.directory)
     files = [layout.config, layout.secrets, layout.key, layout.certificate]
     reach(host).run(["rm", "-f", *files], timeout=FILES_SECONDS)

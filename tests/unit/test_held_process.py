@@ -2,11 +2,24 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import subprocess
 
 import pytest
 
 from raftctl.hosts.held_process import HeldProcess
+
+
+@pytest.fixture(autouse=True, params=["pidfd", "old Python", "old kernel"])
+def _system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    def missing(_pid: int) -> int:
+        raise OSError(errno.ENOSYS, "Function not implemented")
+
+    if request.param == "old Python":
+        monkeypatch.delattr(os, "pidfd_open")
+    elif request.param == "old kernel":
+        monkeypatch.setattr(os, "pidfd_open", missing)
 
 
 def test_it_is_killed() -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import socket
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 import msgspec
 
 from raftctl.bootstrap.checks.measure import Measures, measure
 from raftctl.bootstrap.checks.own_address import is_loopback_only, own_addresses
+from raftctl.bootstrap.checks.service import ServiceFacts, read_service
 from raftctl.bootstrap.checks.startup import Startup, read_startup
 from raftctl.bootstrap.credentials.cluster_ca import days_left, without_chain
 from raftctl.bootstrap.install.mysqld_options import bound_address
@@ -19,6 +20,7 @@ from raftctl.client.api import in_parallel
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
 from raftctl.errors import HostError, LaterFormatError, MySQLError, RaftctlError, UsageError
 from raftctl.hosts.base import Host
+from raftctl.hosts.locate import NotLocated, locate
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -43,6 +45,8 @@ class HostFacts(msgspec.Struct, kw_only=True):
     name: str
     error: str = ""
     hint: str = ""
+    host: InventoryHost | None = None  # with mysqld's unit, socket and port, as far as they were found
+    service: ServiceFacts | None = None  # only if mysqld answers on a host with systemd
     platform: Platform | None = None  # None on a sandbox host, which has no systemd
     services_error: str = ""
     controller_active: bool = False
@@ -77,6 +81,12 @@ class HostFacts(msgspec.Struct, kw_only=True):
         return self.config is None and not self.certificate
 
 
+def as_found(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> ClusterInventory:
+    """Return the cluster with each mysqld's unit, socket and port. Use it for all that follows the checks."""
+    found = {name: one.host for name, one in facts.items()}
+    return msgspec.structs.replace(cluster, hosts=tuple(found.get(host.name) or host for host in cluster.hosts))
+
+
 def gather_all(
     cluster: ClusterInventory, secrets: Secrets, admin_password: Secret, *, timeout: float = GATHER_SECONDS
 ) -> dict[str, HostFacts]:
@@ -93,6 +103,10 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
     machine, found = reach(host), HostFacts(name=host.name)
     try:
         machine.run(["true"], timeout=CALL_SECONDS)
+        try:
+            host = locate(machine, host)
+        except NotLocated as error:
+            found.mysql_error, found.mysql_hint = _plain(error, host), error.hint
         if not host.services:
             found.platform = read_platform(machine, host)
     except HostError as error:
@@ -100,10 +114,11 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
         return found
     _read_services(host, found)
     _read_config(host, machine, found)
-    if host.has_mysql:
+    if host.has_mysql and not found.mysql_error:
         needed = profile_for(cluster.engine).admin_privileges
         own, admin = own_endpoint(host, secrets), admin_endpoint(host, cluster.admin, admin_password)
         _read_mysql(found, own=own, needed=needed, admin=admin)
+    found.host = host = _read_unit(host, machine, found)
     if found.state is not None and "admin_port" in found.state.variables:  # else it is no MySQL 8 or later
         try:
             found.startup = read_startup(machine, host.mysql_socket, found.state.variables)
@@ -116,7 +131,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
         if found.mysql_error and found.platform is not None:
             found.mysql_bound = bound_address(machine.read_file(found.platform.option_file) or b"")
         if found.platform is not None and is_loopback_only(bound):
-            others = [other.address for other in cluster.hosts if other is not host]
+            others = [other.address for other in cluster.hosts if other.name != host.name]
             found.addresses = own_addresses(machine, host.address, others)
         datadir = [found.mysql.variables["datadir"]] if found.mysql is not None else []
         found.measures = measure(machine, [host.directory, *datadir])
@@ -148,6 +163,17 @@ def _plugin_files(machine: Host, mysql: ServerFacts) -> frozenset[str] | None:
     except HostError:
         return None
     return None if listed.status else frozenset(listed.stdout.decode(errors="replace").splitlines())
+
+
+def _read_unit(host: InventoryHost, machine: Host, found: HostFacts) -> InventoryHost:
+    """Store the facts of mysqld's unit in `found`. Return the host with mysqld's port."""
+    if found.mysql is None or found.platform is None or host.services:
+        return host
+    try:
+        found.service = read_service(machine, host, found.mysql.variables, found.platform.program)
+    except HostError as error:
+        found.services_error, found.hint = _plain(error, host), error.hint
+    return host.found(mysql_port=int(found.mysql.variables.get("port") or 0) or host.mysql_port)
 
 
 def _read_services(host: InventoryHost, found: HostFacts) -> None:

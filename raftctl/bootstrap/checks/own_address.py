@@ -32,7 +32,7 @@ def own(destination):
             continue
         if not found.is_loopback and not found.is_link_local:
             yield str(found)
-print(json.dumps(next((found for way in sys.argv[1:] if (found := list(dict.fromkeys(own(way))))), [])))
+print(json.dumps(next(filter(None, (list(dict.fromkeys(own(way))) for way in sys.argv[1:])), [])))
 """
 
 

@@ -9,9 +9,10 @@ from collections.abc import Iterator, Mapping
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.host_checks import check_hosts
-from raftctl.bootstrap.checks.host_facts import HostFacts
+from raftctl.bootstrap.checks.host_facts import HostFacts, as_found
 from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
 from raftctl.bootstrap.checks.server_checks import check_server, server_of
+from raftctl.bootstrap.checks.service import check_service
 from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
 from raftctl.cluster.issues import CERTIFICATE_WARNING_DAYS
@@ -38,6 +39,7 @@ def check_cluster(
     `repairs`: bootstrap will correct the settings of the hosts that are set up, too.
     `members`: the servers of the running cluster that these hosts join."""
     findings: list[Finding] = []
+    cluster = as_found(cluster, facts)
     for host in cluster.hosts:
         findings += _host(host, facts[host.name], secrets, repairs=repairs)
     findings += _servers(cluster, facts, repairs=repairs, members=members)
@@ -121,6 +123,8 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
         yield failure(host.name, "mysql", *_explain_login(host, found))
         return
     yield passed(host.name, "mysql", f"answers at {host.mysql_socket}")
+    if found.service is not None:
+        yield from check_service(host, found.service, found.mysql.variables, is_new=found.config is None)
     if found.startup_error:
         yield failure(
             host.name, "settings", f"cannot read mysqld's option files: {found.startup_error}", "run it as root"

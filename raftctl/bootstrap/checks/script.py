@@ -9,7 +9,7 @@ import msgspec
 
 from raftctl.cluster.codec import from_json
 from raftctl.errors import HostError
-from raftctl.hosts.base import Host
+from raftctl.hosts.base import Host, python_command
 
 T = TypeVar("T")
 SCRIPT_SECONDS: Final = 10.0
@@ -18,9 +18,8 @@ SCRIPT_SECONDS: Final = 10.0
 def run_python(machine: Host, script: str, arguments: Sequence[str], kind: type[T]) -> T:
     """Run `script` with the host's Python and decode the JSON that it prints.
 
-    Raises HostError. The script can only import the standard library."""
-    # -I: import nothing from the current directory, which may belong to another user
-    result = machine.run([machine.python, "-I", "-c", script, *arguments], timeout=SCRIPT_SECONDS)
+    Raises HostError. The script can only import the standard library, and must work with Python 3.6."""
+    result = machine.run(python_command(machine.python, script, *arguments), timeout=SCRIPT_SECONDS)
     try:
         return from_json(result.stdout, kind)
     except msgspec.DecodeError as error:

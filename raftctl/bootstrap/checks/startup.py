@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.bootstrap.checks.script import run_python
-from raftctl.hosts.base import Host
+from raftctl.hosts.base import Host, python_command
 from raftctl.mysql.option_files import Option, option, read_options, server_groups
 
 # The process is the one that listens at the socket. Without CAP_SYS_PTRACE, root sees only its command line and ids.
@@ -204,4 +204,4 @@ def replace_file(machine: Host, path: str, data: bytes | None) -> None:
 
     An existing file keeps its owner and mode, and a symbolic link stays one."""
     encoded = msgspec.json.encode(data)
-    machine.run([machine.python, "-I", "-c", _REPLACE, path], data=encoded, timeout=_REPLACE_SECONDS)
+    machine.run(python_command(machine.python, _REPLACE, path), data=encoded, timeout=_REPLACE_SECONDS)

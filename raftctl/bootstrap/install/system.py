@@ -24,10 +24,12 @@ CALL_SECONDS: Final = 10.0
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
 _READ_PLATFORM: Final = """import json, os, platform, shutil, subprocess, sys
 def show(unit, name):
-    done = subprocess.run(["systemctl", "show", "-p", name, "--value", unit], capture_output=True, text=True)
-    return done.stdout.strip()
+    done = subprocess.run(["systemctl", "show", "-p", name, "--value", unit], stdout=subprocess.PIPE)
+    return done.stdout.decode().strip()
 mysqld, link, *own_units = sys.argv[1:5]
 python, program, oldest = sys.version_info[:2], sys.argv[5], int(sys.argv[6])
+if not shutil.which(program):
+    program = sys.executable
 if python < (3, oldest):
     newer = [minor for minor in range(oldest, 40) if shutil.which("python3.%d" % minor)]
     if newer:
@@ -117,18 +119,22 @@ def unsuitable(host: InventoryHost, platform: Platform) -> str:
     """Return why this host cannot be a member, "" if it can."""
     if problem := runtime.unsuitable(platform.target):
         return problem
-    if host.has_mysql and platform.mysqld_unit != "loaded":
+    if host.has_mysql and platform.mysqld_unit != "loaded" and "mysql_service" not in host.unnamed:
         return f"systemd cannot load the unit {host.mysql_service}: {platform.mysqld_unit or 'unknown state'}"
     return ""
 
 
-def plan_system(host: InventoryHost, machine: Host, platform: Platform | None) -> SystemPlan:
+def plan_system(
+    host: InventoryHost, machine: Host, platform: Platform | None, needs: units.Needs | None = None
+) -> SystemPlan:
     """Plan what to install and change on the host. Changes nothing. Raises HostError.
 
     `platform` is None for a host without systemd; then the plan is empty."""
     if platform is None:
         return SystemPlan()
-    wanted = _unit_files(host)
+    wanted = _unit_files(
+        host, needs or units.Needs(reads=(host.directory, host.mysql_socket), writes=(host.directory,))
+    )
     names = [CONTROLLER_UNIT, *([WATCHDOG_UNIT] if host.has_mysql else [])]
     files = missing_files(machine, wanted)
     return SystemPlan(
@@ -145,13 +151,13 @@ def missing_files(machine: Host, wanted: Sequence[HostFile]) -> tuple[HostFile, 
     return tuple(file for file in wanted if machine.read_file(file.path) != file.data)
 
 
-def _unit_files(host: InventoryHost) -> list[HostFile]:
+def _unit_files(host: InventoryHost, needs: units.Needs) -> list[HostFile]:
     layout, program = HostLayout(host.directory), runtime.PROGRAM
-    texts = {f"{UNIT_DIRECTORY}/{CONTROLLER_UNIT}": units.controller_unit(layout, program)}
+    texts = {f"{UNIT_DIRECTORY}/{CONTROLLER_UNIT}": units.controller_unit(layout, program, needs)}
     if host.has_mysql:
-        drop_in = units.mysqld_drop_in(layout, program)
+        drop_in = units.mysqld_drop_in(layout, program, needs)
         texts[f"{units.DROP_IN_DIRECTORY}/{host.mysql_service}.d/raftctl.conf"] = drop_in
-        texts[f"{UNIT_DIRECTORY}/{WATCHDOG_UNIT}"] = units.watchdog_unit(layout, program)
+        texts[f"{UNIT_DIRECTORY}/{WATCHDOG_UNIT}"] = units.watchdog_unit(layout, program, needs)
     return [HostFile(path, text.encode(), 0o644) for path, text in texts.items()]
 
 

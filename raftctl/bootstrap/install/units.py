@@ -6,12 +6,17 @@ https://www.freedesktop.org/software/systemd/man/latest/systemd.exec.html"""
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
+import msgspec
+
+from raftctl.errors import HostError
 from raftctl.member_files.layout import HostLayout
 
 DROP_IN_DIRECTORY: Final = "/etc/systemd/system"
 STOP_SECONDS: Final = 60
+_LOCAL_PROGRAMS: Final = ("/usr/local/bin", "/usr/local/sbin", "/usr/local/lib", "/usr/local/etc")
 NICE: Final = -10  # CPU priority of the controller and the watchdog
 
 _HARDENING: Final = """\
@@ -19,15 +24,10 @@ _HARDENING: Final = """\
 CapabilityBoundingSet=CAP_KILL CAP_DAC_OVERRIDE CAP_CHOWN CAP_FOWNER
 NoNewPrivileges=yes
 ProtectSystem=full
-ProtectHome=yes
-PrivateTmp=yes
 PrivateDevices=yes
 ProtectKernelTunables=yes
 ProtectKernelModules=yes
-ProtectKernelLogs=yes
-ProtectClock=yes
 ProtectControlGroups=yes
-ProtectHostname=yes
 RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
 RestrictNamespaces=yes
 RestrictRealtime=yes
@@ -47,7 +47,65 @@ CPUWeight=1000
 """
 
 
-def controller_unit(layout: HostLayout, program: str) -> str:
+class Needs(msgspec.Struct, frozen=True, kw_only=True):
+    """What the units must allow on one host.
+
+    `reads`: every path that raftctl uses, and every symbolic link on the way there. `writes`: the directories that it
+    writes to, without links. `restarts_always`: mysqld's own unit has Restart=always."""
+
+    reads: tuple[str, ...] = ()
+    writes: tuple[str, ...] = ()
+    restarts_always: bool = False
+
+
+_USUAL: Final = Needs()
+_FILE_ACCESS: Final = ("PrivateTmp=", "ProtectHome=", "ReadWritePaths=", "ReadOnlyPaths=")
+
+
+def file_access(needs: Needs) -> str:
+    """Return the lines that hide from raftctl what it does not need. Raises HostError.
+
+    They never name the socket: a mount would keep the old file after mysqld has replaced it."""
+    lines = [
+        f"PrivateTmp={'no' if any(_is_in(path, '/tmp', '/var/tmp') for path in needs.reads) else 'yes'}",  # noqa: S108
+        f"ProtectHome={'no' if any(_is_in(path, '/home', '/root', '/run/user') for path in needs.reads) else 'yes'}",
+    ]
+    # All of /usr/local, because the upgrade of a tarball points /usr/local/mysql at a new directory.
+    protected = [path for path in needs.writes if _is_in(path, "/usr", "/etc", "/boot", "/efi")]
+    if any(_is_in(path, "/usr/local") for path in protected):
+        lines += ["ReadWritePaths=/usr/local", f"ReadOnlyPaths={' '.join(f'-{path}' for path in _LOCAL_PROGRAMS)}"]
+    others = [path for path in protected if _is_in(path, *_LOCAL_PROGRAMS) or not _is_in(path, "/usr/local")]
+    lines += [f"ReadWritePaths={_word(f'-{path}')}" for path in sorted(others)]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def file_access_of(unit: str) -> set[str]:
+    """Return the lines of `file_access` in the text of a unit."""
+    return {line for line in unit.splitlines() if line.startswith(_FILE_ACCESS)}
+
+
+def _is_in(path: str, *directories: str) -> bool:
+    return f"{path}/".startswith(tuple(f"{directory}/" for directory in directories))
+
+
+def _text(path: str) -> str:
+    """Return `path` as the whole value of a setting."""
+    if not path.isprintable():  # a line break could add any setting
+        raise HostError(f"the path {path!r} cannot be written to a systemd unit", hint="rename it")
+    return path.replace("%", "%%")
+
+
+def _word(path: str) -> str:
+    """Return `path` as one word of a list, see systemd.syntax(7)."""
+    text = _text(path)
+    return text if re.fullmatch(r"[\w/.%+@-]+", text) else '"' + re.sub(r'["\\]', r"\\\g<0>", text) + '"'
+
+
+def _argument(path: str) -> str:
+    return _word(path).replace("$", "$$")
+
+
+def controller_unit(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
     """Return the controller's systemd unit. `program` is the path of raftctl.
 
     The controller counts as started when its API listens. systemd restarts it if its keep-alive messages stop."""
@@ -56,13 +114,13 @@ def controller_unit(layout: HostLayout, program: str) -> str:
 Description=raftctl controller
 After=network-online.target
 Wants=network-online.target
-ConditionPathExists={layout.config}
+ConditionPathExists={_text(layout.config)}
 StartLimitIntervalSec=0
 
 [Service]
 Type=notify
 NotifyAccess=main
-ExecStart={program} controller run --config {layout.config}
+ExecStart={program} controller run --config {_argument(layout.config)}
 Restart=always
 RestartSec=200ms
 WatchdogSec=10s
@@ -72,22 +130,22 @@ KillMode=mixed
 # elections must not wait for other processes; if memory runs out, the kernel kills other processes first
 {_PRIORITY}\
 OOMScoreAdjust=-900
-{_HARDENING}
+{_HARDENING}{file_access(needs)}
 [Install]
 WantedBy=multi-user.target
 """
 
 
-def watchdog_unit(layout: HostLayout, program: str) -> str:
+def watchdog_unit(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
     """Return the watchdog's systemd unit file."""
     return f"""\
 [Unit]
 Description=raftctl watchdog: fences MySQL when the controller is gone
-ConditionPathExists={layout.config}
+ConditionPathExists={_text(layout.config)}
 StartLimitIntervalSec=0
 
 [Service]
-ExecStart={program} controller watchdog --config {layout.config}
+ExecStart={program} controller watchdog --config {_argument(layout.config)}
 Restart=always
 RestartSec=200ms
 TimeoutStopSec=5s
@@ -95,18 +153,19 @@ TimeoutStopSec=5s
 OOMScoreAdjust=-950
 # it locks itself in memory, because fencing must not wait for a disk
 LimitMEMLOCK=infinity
-{_HARDENING}
+{_HARDENING}{file_access(needs)}
 [Install]
 WantedBy=multi-user.target
 """
 
 
-def mysqld_drop_in(layout: HostLayout, program: str) -> str:
+def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
     """Return the systemd drop-in for MySQL's unit.
 
     The controller starts before mysqld and stops after it. mysqld can start or stop safely only with its help."""
     run = f"{program} controller"
-    pre_stop = f"timeout {STOP_SECONDS} {run} pre-stop --config {layout.config} --timeout 20"
+    pre_stop = f'timeout {STOP_SECONDS} {run} pre-stop --config "$$0" --timeout 20'
+    restart = "" if needs.restarts_always else "Restart=on-failure\n"
     stop = f'test -z "$$MAINPID" || {pre_stop} || kill -KILL "$$MAINPID"'
     return f"""\
 [Unit]
@@ -115,17 +174,19 @@ Wants=raftctl-controller.service
 StartLimitIntervalSec=0
 
 [Service]
-Restart=on-failure
-RestartSec=200ms
+{restart}RestartSec=200ms
 # Some packages give up after a failed start, for example without memory, or end a long crash recovery.
 RestartPreventExitStatus=
 TimeoutStartSec=infinity
 # Without this, mysqld does not start again after a CLONE. MySQL's own unit has it, too.
 Environment=MYSQLD_PARENT_PID=1
 # After a crash, mysqld starts only when its unacknowledged transactions are known (rule R9). "+" means: as root.
-ExecStartPre=-+{run} pre-start --config {layout.config}
+ExecStartPre=-+{run} pre-start --config {_argument(layout.config)}
 # SIGTERM would confirm commits that nobody acknowledged: switch over first, or else use SIGKILL (rule R8).
 # Without MAINPID, mysqld has already ended.
-ExecStop=+/bin/sh -c '{stop}'
-TimeoutStopSec={STOP_SECONDS + 120}s
+# The unit's own ExecStop would run first, and shut the primary down.
+ExecStop=
+ExecStop=+/bin/sh -c '{stop}' {_argument(layout.config)}
+# A shorter limit could end the switchover with SIGTERM, or kill mysqld while it flushes a large buffer pool.
+TimeoutStopSec=infinity
 """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import logging
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
@@ -20,7 +21,17 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
-from raftctl.mysql import accounts, blockers, clone, fencing, kept_settings, replication, semisync, variables
+from raftctl.mysql import (
+    accounts,
+    blockers,
+    clone,
+    debian_account,
+    fencing,
+    kept_settings,
+    replication,
+    semisync,
+    variables,
+)
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import AfterClone
 from raftctl.mysql.errors import NotVerified, StatementTimeout
@@ -32,6 +43,8 @@ from raftctl.mysql.sessions import end_own_sessions
 from raftctl.planner import actions as do
 from raftctl.planner.proofs import Answer
 from raftctl.secret import Secret
+
+logger = logging.getLogger(__name__)
 
 CONNECT_SECONDS: Final = 1.0
 STATEMENT_SECONDS: Final = 5.0
@@ -180,6 +193,12 @@ class ActionExecutor:
             self._conn = None
 
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
+        try:
+            debian_account.restore_password(conn)
+        except MySQLError as error:  # replication must not wait for this
+            if not conn.is_open:
+                raise
+            logger.warning("cannot restore the password of %s: %s", debian_account.USER, error)
         users = accounts.remote_users(dict(action.members))
         passwords = {user: self._context.password(user, uid) for user, uid in users.items()}
         made = _accounts_made(variables.read(conn, "server_uuid"), passwords)

@@ -115,7 +115,9 @@ def trust(config_path: Path, member: str, certificate: ServerCertificate) -> str
     config = load(config_path)
     assert config.mysql is not None
     password = load_secrets(config.secrets_file).password(ADMIN_USER)
-    endpoint = Endpoint(user=ADMIN_USER, password=password, unix_socket=config.mysql.socket)
+    endpoint = Endpoint(
+        user=ADMIN_USER, password=password, unix_socket=config.mysql.socket, unit=config.services.mysqld_unit
+    )
     with connect(endpoint, timeout=_CALL_SECONDS) as conn:
         files = server_files(conn, timeout=_CALL_SECONDS)
     return AuthorityFiles(lambda: files, lambda: {member: certificate}).file_for(member)

@@ -77,9 +77,13 @@ class _PlannedStop:
         self._state: ClusterState | None = None  # None if the controller does not answer
         self._files = WatchdogFiles(config.directory)
         mysql, password = config.mysql, load_secrets(config.secrets_file).password(ADMIN_USER)
-        self._endpoint = own_endpoint(password, socket=mysql.socket, port=mysql.port, directory=config.directory)
+        self._endpoint = own_endpoint(
+            password, socket=mysql.socket, port=mysql.port, directory=config.directory, unit=config.services.mysqld_unit
+        )
         self._services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
-        self._killer = MysqldKiller(self._services, mysql.socket, self._endpoint.listens, KILL_SECONDS)
+        self._killer = MysqldKiller(
+            self._services, mysql.socket, self._endpoint.listens, KILL_SECONDS, self._endpoint.unit
+        )
         self._api = ApiClient(tls.client_context(config.api.ca, config.api.cert, config.api.key))
 
     def switch_over(self, deadline: float) -> str:

@@ -311,6 +311,7 @@ def main(settings: WatchdogSettings) -> None:
         socket=settings.mysql_socket,
         port=settings.mysql_port,
         directory=settings.directory,
+        unit=settings.mysqld_unit,
         program=WATCHER,
     )
     services = local_services(socket_path=settings.services_socket, mysqld_unit=settings.mysqld_unit)

@@ -1,0 +1,89 @@
+"""raftctl's units on hosts with other paths, and what `doctor` says about mysqld's unit."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import pytest
+
+from raftctl.bootstrap.checks.finding import Severity
+from raftctl.bootstrap.checks.service import ServiceFacts, check_apparmor, check_service
+from raftctl.bootstrap.install import units
+from raftctl.bootstrap.install.units import Needs
+from raftctl.errors import HostError
+from raftctl.inventory.load import parse_inventory
+from raftctl.member_files.layout import HostLayout
+
+LAYOUT = HostLayout("/var/lib/raftctl")
+HOST = parse_inventory(b"orders: {vars: {raftctl: {}}, hosts: {db1: {ansible_host: 192.0.2.1}}}").cluster().host("db1")
+PASS, WARN, FAIL = Severity.PASS, Severity.WARN, Severity.FAIL
+PORTS = "mysqld_port_t    tcp    1186, 3306, 63132-63164\nmysqlmanagerd_port_t    tcp    2273\n"
+
+
+@pytest.mark.parametrize(
+    ("path", "opened"),
+    [
+        ("/var/lib/mysql", set()),
+        ("/tmpfs/homework", set()),
+        ("/tmp/mysql.sock", {"PrivateTmp=no"}),
+        ("/var/tmp", {"PrivateTmp=no"}),
+        ("/home/mysql", {"ProtectHome=no"}),
+        ("/usr/local/mysql/data", {"ReadWritePaths=/usr/local"}),
+        ("/usr/local/lib/data", {"ReadWritePaths=/usr/local", "ReadWritePaths=-/usr/local/lib/data"}),
+        ('/usr/my "data" 100%', {r'ReadWritePaths="-/usr/my \"data\" 100%%"'}),
+    ],
+)
+@pytest.mark.parametrize("unit", [units.controller_unit, units.watchdog_unit])
+def test_only_what_is_needed_is_opened(unit, path: str, opened: set[str]) -> None:
+    usual = set(unit(LAYOUT, "raftctl").splitlines())
+    assert {"PrivateTmp=yes", "ProtectHome=yes", "ProtectSystem=full"} <= usual
+    lines = set(unit(LAYOUT, "raftctl", Needs(reads=(path,), writes=(path,))).splitlines())
+    assert {line for line in lines - usual if not line.startswith("ReadOnlyPaths=")} == opened
+
+
+def test_mysqlds_paths_cannot_add_a_setting() -> None:
+    with pytest.raises(HostError):
+        units.controller_unit(LAYOUT, "raftctl", Needs(writes=("/usr/x\nExecStartPre=/bin/evil",)))
+
+
+def test_nothing_ends_mysqld_before_the_switchover_or_during_its_shutdown() -> None:
+    stop = re.findall(r"(?m)^(?:ExecStop|TimeoutStopSec)=.*", units.mysqld_drop_in(LAYOUT, "raftctl"))
+    assert (stop[0], stop[2]) == ("ExecStop=", "TimeoutStopSec=infinity")
+
+
+def test_a_unit_that_always_restarts_keeps_doing_so() -> None:
+    assert "\nRestart=" not in units.mysqld_drop_in(LAYOUT, "raftctl", Needs(restarts_always=True))
+
+
+def results(*, is_new: bool = True, port: int = 33062, file: str = "/etc/mysql/z.cnf", **facts: Any) -> list[Severity]:
+    service = ServiceFacts(**{"unit": "mysql.service", "is_main": True, **facts})
+    found = check_service(HOST, service, {"admin_port": str(port)}, is_new=is_new)
+    return [finding.severity for finding in (*found, *check_apparmor("db1", service, file))]
+
+
+@pytest.mark.parametrize(
+    ("facts", "expected"),
+    [
+        ({"kind": "forking"}, [PASS]),
+        ({"is_main": False}, [FAIL]),
+        ({"is_main": False, "is_new": False}, [WARN]),
+        ({"kill_mode": "none"}, [FAIL]),
+        ({"own_stop": True}, [PASS, WARN]),
+        ({"unit": "mysqld.service"}, [PASS, WARN]),
+        ({"is_new": False, "controller_unit": units.controller_unit(LAYOUT, "r")}, [PASS]),
+        (
+            {"is_new": False, "controller_unit": units.controller_unit(LAYOUT, "r"), "needs": Needs(reads=("/home",))},
+            [PASS, WARN],
+        ),
+        ({"selinux_ports": PORTS}, [PASS, PASS]),
+        ({"selinux_ports": PORTS, "port": 63140}, [PASS, PASS]),
+        ({"selinux_ports": PORTS, "port": 2273}, [PASS, FAIL]),
+        ({"selinux_ports": PORTS, "local_ports": (40000, 60000)}, [PASS, FAIL]),
+        ({"selinux_ports": "", "port": 3307}, [PASS, WARN]),
+        ({"apparmor": True}, [PASS]),
+        ({"apparmor": True, "file": "/etc/raftctl.cnf"}, [PASS, WARN]),
+    ],
+)
+def test_findings(facts: dict[str, Any], expected: list[Severity]) -> None:
+    assert results(**facts) == expected
