@@ -115,7 +115,7 @@ the row's name in `requirement`. [What hosts need](../requirements.md) covers th
 | refuse | the check fails. Only you can decide what to change |
 | warn | the cluster works, but you must know |
 
-A setting that no row names needs no change. Among them are `binlog_row_image`, `binlog_checksum`,
+These settings need no change: `binlog_row_image`, `binlog_checksum`,
 `binlog_transaction_compression`, `event_scheduler`, `init_connect`, `require_secure_transport`, `skip_name_resolve`,
 `sql_replica_skip_counter` (which has no effect with GTIDs), and all buffer sizes.
 """  # noqa: E501

@@ -209,9 +209,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
 def global_variables(conn: Connection) -> dict[str, str]:
     """Return all global variables, and the effect of two options of performance_schema that have no variable."""
     found = _named(conn, "SHOW GLOBAL VARIABLES")
-    if found.get("performance_schema") != "ON":
-        return found
-    row = conn.query(
+    row = conn.query(  # without performance_schema, both tables are empty
         "SELECT (SELECT ENABLED FROM performance_schema.setup_instruments WHERE NAME = %s) AS locks,"
         " (SELECT ENABLED FROM performance_schema.setup_consumers WHERE NAME = 'global_instrumentation') AS anything",
         (METADATA_LOCKS,),

@@ -149,11 +149,13 @@ def _tls(server: Server, _: Others) -> str | None:
     REFUSE,
     "network",
     violated_if="mysqld's certificate has expired, or `ssl_ca` lacks its issuer",
-    why="it has expired, or ssl_ca lacks its issuer",
+    why="replicas send their password only to a server that they can verify",
     fix="renew it or add its issuer to the `ssl_ca` file, then run ALTER INSTANCE RELOAD TLS",
 )
 def _certificate(server: Server, _: Others) -> str | None:
-    return "replicas cannot verify mysqld's certificate" if server.facts.tls and not server.facts.verifiable else None
+    if server.facts.verifiable or not server.facts.tls:
+        return None
+    return "replicas cannot verify mysqld's certificate (it has expired, or ssl_ca lacks its issuer)"
 
 
 def _tls_versions(server: Server) -> set[str]:

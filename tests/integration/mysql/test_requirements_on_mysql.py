@@ -142,6 +142,7 @@ def test_what_a_dba_did_by_hand_is_seen(mysqld_factory: MySQLFactory, plain: Run
         *("own-filters", "redo-log", "prepared-xa"),
     }
     facts = facts_of(server)
+    assert facts.variables["performance_schema_instrument"].endswith("=OFF"), "one restart must repair this, too"
     assert facts.binlog_filters == (("binlog_ignore_db", "scratch"),)
     assert facts.replication_filters == (
         ("replicate_rewrite_db", "(a,b)"),
