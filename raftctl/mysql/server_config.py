@@ -49,7 +49,7 @@ def _all_but(*values: str) -> Accepts:
 
 def _at_least(least: int) -> Accepts:
     """performance_schema shows -1 for a size that grows as needed."""
-    return Accepts(f"below {least}", lambda found: not found.isdigit() or int(found) >= least)
+    return Accepts(f"0 to {least - 1}", lambda found: not found.isdigit() or int(found) >= least)
 
 
 class Setting(NamedTuple):
@@ -205,9 +205,9 @@ _SEMI_SYNC = (
     Setting(
         "loose_rpl_semi_sync_source_timeout",
         str(SEMI_SYNC_TIMEOUT_MS),
-        "never fall back to asynchronous replication (rule R2)",
+        "replication never becomes asynchronous (rule R2)",
     ),
-    Setting("loose_rpl_semi_sync_source_wait_no_replica", "ON", "wait even if no replica is connected (rule R2)"),
+    Setting("loose_rpl_semi_sync_source_wait_no_replica", "ON", "commits wait even without a replica (rule R2)"),
     Setting(
         "loose_rpl_semi_sync_replica_enabled",
         "OFF",
