@@ -16,7 +16,7 @@ from raftctl.bootstrap.existing_group import ExistingGroup
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.seed import attach, catch_up, prove_login, seed
-from raftctl.bootstrap.server_change import ServerChange
+from raftctl.bootstrap.server_change import SAFE, ServerChange
 from raftctl.bootstrap.set_up import install, remove_old_controller, start, start_units
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
@@ -29,12 +29,10 @@ from raftctl.member_files.config import Secrets
 from raftctl.mysql import by_hand
 from raftctl.mysql.accounts import is_own, replication_user
 from raftctl.mysql.group import GroupAccount, take_over
-from raftctl.mysql.kept_settings import IN_FORCE
 from raftctl.secret import Secret
 
 _REACH_SECONDS: Final = 20.0  # a running controller reaches its mysqld and its peers within seconds
 _OPEN_SECONDS: Final = 30.0  # the longest that writes stay stopped before bootstrap gives the servers back
-_SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
 
 
 class Adoption:
@@ -77,6 +75,7 @@ class Adoption:
         self._primary = self._servers[first.name]
         self._replicas = [server for server in self._servers.values() if server is not self._primary]
         self._may_be_formed = False
+        self._is_taken = False  # by the controllers of another bootstrap
 
     def run(self) -> None:
         """Raises RaftctlError, whose notes say what state the servers are in."""
@@ -90,7 +89,8 @@ class Adoption:
                 self._copy_and_catch_up()
                 self._hand_over()
         except BaseException as error:
-            self._put_back(error)
+            if not self._is_taken:
+                self._put_back(error)
             raise
         if self._in_use and self._cluster.engine is not Engine.GROUP:
             self._require_writes()
@@ -131,13 +131,15 @@ class Adoption:
             if server.plan.restart:
                 server.restart()
 
-        idle = [one for one in self._servers.values() if not self._in_use or one.host.name in self._first.seeds]
+        empty = [self._servers[name] for name in self._first.seeds if not self._servers[name].before.has_source]
+        idle = empty if self._in_use else list(self._servers.values())
         waiting.on_all(change, idle)
         for server in self._replicas:
             if server not in idle:
                 change(server)
                 if server.plan.restart and server.before.replicates:
-                    self._catch_up(server)  # the next one may stop only when this one acknowledges again
+                    self._catch_up(server)
+                self._wait_for_acknowledgements(server)  # the next one may stop only then
         primary = self._primary
         # CLONE needs the donor's plugins on the recipient.
         if self._in_use and (primary.plan.restart or (self._first.seeds and primary.plan.replaces_plugins)):
@@ -150,7 +152,7 @@ class Adoption:
         primary.configure()
         with primary.connect() as conn:
             # A shutdown would confirm the commits that wait for an acknowledgement (rule R8).
-            formation.refuse_writes(conn, primary.host.name, timeout=self._timeout)
+            primary.close(conn, timeout=self._timeout)
             change_over(conn, primary, self._replicas)
         if primary.plan.restart:
             primary.restart()
@@ -158,7 +160,31 @@ class Adoption:
                 with server.connect() as conn:
                     by_hand.pause_receiver(conn)
                     by_hand.resume_replication(conn, server.before)
+        for server in self._replicas:
+            self._wait_for_acknowledgements(server)
+        self._require_followers()
         primary.reopen()
+
+    def _require_followers(self) -> None:
+        for server in self._replicas:
+            if server.before.has_source:
+                server.require_follower(self._primary, is_certain=True)
+
+    def _wait_for_acknowledgements(self, server: ServerChange) -> None:
+        """Wait until a replica that acknowledged the primary's commits does so again."""
+
+        def problem() -> str | None:
+            with server.connect() as replica, self._primary.connect() as source:
+                state, clients = by_hand.read_state(replica), by_hand.read_state(source).semi_sync_clients
+            is_back = state.acknowledges and state.receiver == "ON"
+            return None if is_back and clients >= self._primary.before.semi_sync_clients else "see SHOW REPLICA STATUS"
+
+        if (
+            server.before.acknowledges
+            and server.before.receiver == "ON"
+            and (hint := waiting.poll(problem, timeout=self._timeout))
+        ):
+            raise RefusedError(f"{server.host.name} does not acknowledge again", reason="not-replicating", hint=hint)
 
     def _start_controllers(self) -> None:
         def work(plan: HostPlan) -> None:
@@ -172,7 +198,7 @@ class Adoption:
         self._progress("waiting for the controllers to elect a leader")
         members = self._cluster.members()
         if formation.wait_for_leader(self._api, members, timeout=self._timeout).state.phase is not Phase.UNINITIALIZED:
-            self._new = ()
+            self._is_taken = True
             raise RefusedError("another bootstrap has initialized the cluster", reason="initialized")
         for host in self._cluster.hosts:
             wait = min(self._timeout, _REACH_SECONDS)
@@ -198,21 +224,25 @@ class Adoption:
         self._progress(f"checking that the other members can log in to {primary.name}")
         waiting.on_all(lambda server: prove_login(server.host, source=primary, secrets=secrets), self._replicas)
         if self._first.seeds:
+            self._primary.is_switched = True
             formation.accept_writes(own_endpoint(primary, secrets))
         for name in self._first.seeds:  # one by one, because a donor can serve only one CLONE at a time
             self._progress(f"copying {primary.name}'s data to {name}")
             self._servers[name].is_copy = True
             seed(self._cluster.host(name), donor=primary, secrets=secrets, progress=self._progress)
-        if self._cluster.engine is Engine.GROUP:
-            return
+            self._attach(self._servers[name])
+        for server in self._replicas:
+            if not server.is_copy and not server.before.replicates:
+                self._attach(server)
         # Commits will wait for these replicas, and each applies its relay log before it changes its account.
-        data = [server for server in self._replicas if server.host.role is MemberRole.DATA]
-        for server in data:
-            if not server.before.replicates:
-                self._progress(f"{server.host.name}: starting to replicate from {primary.name}")
-                attach(server.host, source=primary, secrets=secrets)
-        for server in data:
+        for server in self._replicas if self._cluster.engine is not Engine.GROUP else ():
             self._catch_up(server)
+
+    def _attach(self, server: ServerChange) -> None:
+        if server.host.role is MemberRole.DATA and self._cluster.engine is not Engine.GROUP:
+            self._progress(f"{server.host.name}: starting to replicate from {self._primary.host.name}")
+            server.is_redirected = True
+            attach(server.host, source=self._primary.host, secrets=self._secrets)
 
     def _catch_up(self, server: ServerChange) -> None:
         if server.host.role is MemberRole.DATA:
@@ -225,21 +255,20 @@ class Adoption:
         primary = self._primary
         primary.configure()
 
-        def step_back(server: ServerChange) -> None:
-            with server.connect() as conn:
-                formation.refuse_writes(conn, server.host.name, timeout=self._timeout)
-                by_hand.set_variables(conn, {"rpl_semi_sync_source_enabled": "OFF", **_SAFE})
-
-        waiting.on_all(step_back, self._replicas)
+        waiting.on_all(lambda server: server.step_back(timeout=self._timeout), self._replicas)
 
         def while_read_only() -> None:
             # A commit that is under way when the wait point changes would wait at neither.
             with primary.connect() as conn:
                 change_over(conn, primary, self._replicas)
-                by_hand.set_variables(conn, _SAFE)
+                by_hand.set_variables(conn, SAFE)
             self._may_be_formed = True
+            for server in self._servers.values():
+                server.is_redirected = True
 
         self._progress(f"initializing the cluster with {primary.host.name} as primary")
+        self._require_followers()
+        primary.is_switched = True
         formation.initialize(
             self._api,
             self._cluster,

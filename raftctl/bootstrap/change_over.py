@@ -31,7 +31,7 @@ def change_over(
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(1) as background:
         connections = {one: stack.enter_context(one.connect()) for one in paused} | {primary: conn}
         # mysqld's thread for acknowledgements looks up once a second, or when a replica hangs up. So tell it first.
-        off = {"rpl_semi_sync_source_enabled": "OFF"} if primary in due else {}
+        off = {by_hand.SOURCE_SWITCH: "OFF"} if primary in due else {}
         switching = background.submit(by_hand.set_variables, conn, off)
         time.sleep(_HEAD_START_SECONDS)
         on_all(lambda one: by_hand.pause_receiver(connections[one]), paused)

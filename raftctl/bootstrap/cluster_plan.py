@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+import msgspec
+
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.service import check_apparmor
@@ -62,6 +64,8 @@ def plan_servers(
             kinds = RESTARTS
         try:
             plans[name] = plan_server(server, engine=cluster.engine, server_id=ids[name], restart_for=kinds)
+            if is_member and found.mysql and found.mysql.group:  # it works without semi-sync until its next start
+                plans[name] = msgspec.structs.replace(plans[name], plugins=server.state.plugins)
         except RefusedError as error:
             findings.append(failure(name, "settings", str(error), error.hint))
         else:

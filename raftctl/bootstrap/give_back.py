@@ -21,6 +21,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import by_hand
 from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Endpoint
+from raftctl.mysql.option_files import current_name
 from raftctl.mysql.server_config import When
 from raftctl.mysql.version import ServerVersion
 
@@ -35,6 +36,7 @@ class EarlierValues(msgspec.Struct, frozen=True, kw_only=True):
     variables: dict[str, str]
     persisted: dict[str, str]
     of_primary: dict[str, str]
+    primary_persisted: bool = False  # its semi-sync was switched on with SET PERSIST
 
 
 def record(plan: ServerPlan, primary: by_hand.RunState | None) -> None:
@@ -51,6 +53,7 @@ def record(plan: ServerPlan, primary: by_hand.RunState | None) -> None:
         | _of_source(state),
         persisted={name: state.persisted[name] for name in plan.unpersist if name not in lasting},
         of_primary=_of_source(primary) if primary else {},
+        primary_persisted=primary is not None and _ENABLED in map(current_name, primary.persisted),
     )
     machine.make_dir(layout.directory, mode=0o700)
     machine.write_file(layout.earlier_values, to_stored(values), mode=0o600)
@@ -80,7 +83,9 @@ def give_back(config_path: Path, *, is_primary: bool) -> None:
         wanted = earlier.variables | (earlier.of_primary if is_primary else {})
         waits = is_primary and earlier.of_primary.get(_ENABLED) == "ON"
         by_hand.set_variables(conn, wanted | {_ENABLED: "ON" if waits else "OFF"})
-        by_hand.persist(conn, {name: value for name, value in earlier.persisted.items() if name not in _ROLE})
+        by_hand.persist(conn, {name: v for name, v in earlier.persisted.items() if current_name(name) not in _ROLE})
+        if waits and earlier.primary_persisted:
+            by_hand.persist(conn, {_ENABLED: "ON"})
     startup = read_startup(machine, config.mysql.socket, variables)
     options = startup.options(ServerVersion.parse(variables["version"]))
     theirs = {option.name: option.value for option in options if not is_own(option)}

@@ -21,6 +21,7 @@ from raftctl.mysql.server_facts import ServerFacts
 class PrimaryRefusal(enum.StrEnum):
     DIVERGED = "diverged"
     SEVERAL_WRITABLE = "several-writable"
+    NONE_WRITABLE = "none-writable"
     DATA_WITHOUT_GTIDS = "data-without-gtids"
     FOREIGN_SOURCE = "foreign-source"
     NOT_INNODB = "not-innodb"
@@ -163,8 +164,14 @@ def _choose_complete(
     if len(complete) == 1:
         has_only_data = sum(bool(servers[host.name].gtid_executed) for host in data) == 1
         return complete[0], "the only member with data" if has_only_data else "it has all transactions of the others"
+    followed = {channel.source_uuid for server in servers.values() for channel in server.channels}
+    roots = [host for host in complete if servers[host.name].server_uuid in followed]
+    if len(roots) > 1 and all(servers[h.name].channels and not _accepts_writes(servers[h.name]) for h in complete):
+        what = f"{' and '.join(host.name for host in roots)} replicate from each other, and none accepts writes"
+        raise _refused(PrimaryRefusal.NONE_WRITABLE, what, "run SET GLOBAL read_only = OFF on the primary")
+    if any(not servers[host.name].channels for host in roots):  # its replicas may lack read_only
+        complete = [host for host in complete if not servers[host.name].channels]
     writable = [host for host in complete if _accepts_writes(servers[host.name])]
-    writable = [host for host in writable if not servers[host.name].channels] or writable  # a replica without read_only
     if len(writable) > 1:
         names = " and ".join(host.name for host in writable)
         raise _refused(

@@ -19,6 +19,7 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failure
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.reachability import check_reachability
+from raftctl.bootstrap.checks.startup import startup_error
 from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
@@ -48,6 +49,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
+from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.member_files.config import Secrets
@@ -137,7 +139,10 @@ def _choose(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: 
         with log_in(own_endpoint(host, secrets) if servers[name].own_account else admin) as conn:
             return gtid_executed(conn)
 
-    return choose_primary(cluster.hosts, read_sources_last(servers, executed), in_group=cluster.engine is Engine.GROUP)
+    first = choose_primary(cluster.hosts, read_sources_last(servers, executed), in_group=cluster.engine is Engine.GROUP)
+    # A working replica has in its relay log what the primary may have purged.
+    working = {name for name, found in facts.items() if found.state is not None and found.state.replicates}
+    return msgspec.structs.replace(first, seeds=tuple(name for name in first.seeds if name not in working))
 
 
 def _is_in_use(facts: Mapping[str, HostFacts], first: FirstPrimary) -> bool:
@@ -154,6 +159,12 @@ def _plan_new(
         if found.state is not None and found.state.applier_error and name not in (first.name, *first.seeds):
             what = f"its replication has stopped: {found.state.applier_error}"
             findings.append(failure(name, "data", what, "repair it, or empty this server so that it gets a copy"))
+        plan = plans.get(name)
+        if plan is not None and plan.restart:
+            host, variables = plan.server.host, plan.server.state.variables
+            if error := startup_error(reach(host), host.mysql_socket, variables):
+                what = f"mysqld would not start again with its option files: {error}"
+                findings.append(failure(name, "settings", what, "correct them: see `mysqld --validate-config`"))
     return plans, findings + check_reachability(cluster, facts)
 
 

@@ -8,19 +8,22 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from raftctl.bootstrap.checks.startup import printed_options, replace_file
+from raftctl.bootstrap.formation import refuse_writes
 from raftctl.bootstrap.install.mysqld_options import overridden
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
 from raftctl.client.mysql_login import CALL_SECONDS, log_in
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit, pause
-from raftctl.mysql import by_hand, fencing
+from raftctl.mysql import by_hand
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.errors import AccessDenied
-from raftctl.mysql.kept_settings import NEVER_PERSISTED
+from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
+from raftctl.mysql.observe import observe
 from raftctl.mysql.server_config import When
 
 RESTART_SECONDS: Final = 3600.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
+SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
 _DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start
 _STARTS_MAX: Final = 3
 _POLL_SECONDS: Final = 0.1
@@ -43,7 +46,10 @@ class ServerChange:
         self._written: list[FileChange] = []
         self._is_touched = False
         self._is_configured = False
-        self._is_restarted = False
+        self.is_redirected = False  # bootstrap or a controller may have changed its source
+        self.is_switched = False  # bootstrap or a controller may have changed read_only
+        self._is_down = False  # bootstrap has stopped it, and it has not answered since
+        self._has_stepped_back = False
         self._registered: frozenset[str] = frozenset()
         self._accounts: frozenset[tuple[str, str]] = frozenset()
         self._source: by_hand.SourceOptions | None = None
@@ -97,6 +103,18 @@ class ServerChange:
                 self.replace_plugins(conn)
                 by_hand.resume_replication(conn, self.before)
 
+    def close(self, conn: Connection, *, timeout: float) -> None:
+        """Make the server read-only. Afterwards no commit waits."""
+        self.is_switched = True
+        refuse_writes(conn, self.host.name, timeout=timeout)
+
+    def step_back(self, *, timeout: float) -> None:
+        """Make a replica what its controller expects. It would otherwise disconnect the clients."""
+        with self.connect() as conn:
+            self.close(conn, timeout=timeout)
+            self._has_stepped_back = True
+            by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF", **SAFE})
+
     def replace_plugins(self, conn: Connection, *, back: bool = False) -> None:
         """Change over between the generations of the semi-sync plugins, and keep their values.
 
@@ -117,7 +135,7 @@ class ServerChange:
             with self.connect() as conn:
                 by_hand.pause_receiver(conn)
                 self.replace_plugins(conn)
-        self._is_restarted = True
+        self.is_switched = True
         with self._restarted() as conn:
             now = by_hand.read_state(conn).variables
             wrong = [change.name for change in self.plan.needs_restart if now[change.name] == change.old]
@@ -136,8 +154,9 @@ class ServerChange:
     def _of_replication(self, *, exactly: bool = False) -> dict[str, str]:
         """The values that the controller manages later, as the DBA had them."""
         values = self.before.semi_sync | {"sync_relay_log": self.before.variables["sync_relay_log"]}
-        if not exactly and self.before.is_on("read_only") and not self.before.semi_sync_clients:
-            values["rpl_semi_sync_source_enabled"] = "OFF"  # its applier would wait for the timeout
+        is_leaf = self.before.is_on("read_only") and not self.before.semi_sync_clients
+        if not exactly and (is_leaf or self._has_stepped_back):
+            values[by_hand.SOURCE_SWITCH] = "OFF"  # its applier would wait for the timeout
         return values
 
     def _set_again(self, conn: Connection, names: frozenset[str]) -> None:
@@ -151,7 +170,7 @@ class ServerChange:
 
     @contextlib.contextmanager
     def _restarted(self) -> Iterator[Connection]:
-        services = services_of(self.host)
+        services, self._is_down = services_of(self.host), True
         try:
             services.restart(Unit.MYSQLD, timeout=RESTART_SECONDS)
         except HostError as error:
@@ -165,6 +184,7 @@ class ServerChange:
             deadline = min(began + RESTART_SECONDS, last_seen + _DOWN_SECONDS) if len(processes) < _STARTS_MAX else 0.0
             what = f"{self.host.name}: mysqld does not start"
             pause(deadline, what, hint=self._where_to_look(), seconds=_POLL_SECONDS)
+        self._is_down = False
         with conn:
             yield conn
 
@@ -180,41 +200,61 @@ class ServerChange:
         log = self.before.variables["log_error"]
         return f"on the host, see {f'`journalctl -u {self.host.mysql_service}`' if log == 'stderr' else log}"
 
+    def require_follower(self, primary: ServerChange, *, is_certain: bool) -> None:
+        """Raise RefusedError if somebody has promoted this replica: a controller, another tool or a person.
+
+        Without `is_certain`, a server that does not answer passes."""
+        with contextlib.nullcontext() if is_certain else contextlib.suppress(MySQLError):
+            with self.connect() as conn:
+                seen = observe(conn)
+            is_detached = self.before.has_source and seen.channel is None and not self.is_copy
+            is_opened = seen.accepts_writes and (self._has_stepped_back or self.before.is_on("read_only"))
+            if not (is_detached or is_opened):
+                with primary.connect() as conn:
+                    source = observe(conn)
+                if seen.holds <= source.gtid_executed | source.gtid_owned:
+                    return
+            what = f"{self.host.name} seems to have taken over from {primary.host.name}"
+            raise RefusedError(what, reason="other-primary", hint="stop the tool that did this")
+
     # --- back ------------------------------------------------------------------------------------------
 
     def put_options_back(self) -> None:
-        """Restore raftctl's option file, and start mysqld if it is down. No controller may run on the host."""
+        """Restore raftctl's option file. Start mysqld only if it has not come back from bootstrap's restart."""
         if self.is_copy:
             return  # the copy needs raftctl's settings, such as gtid_mode
         self._restore_files(lambda file: file.path == self.plan.option_file)
-        if not self._is_touched:
-            return
-        # Other differences do no harm until the next restart, and a primary must not be restarted for them.
-        is_different = any(change.when is When.RESTART for change in self.plan.changes) and self._is_restarted
-        is_idle = not self.before.variables["gtid_executed"]
-        with contextlib.ExitStack() as stack:
-            conn = self._answering()
-            if conn is not None:
-                stack.enter_context(conn)
-            if conn is None or (is_different and (is_idle or self.before.has_source)):
-                conn = stack.enter_context(self._restarted())
+        if self._is_down:
+            with self._restarted() as conn:
                 closed = {name: "ON" for name in ("read_only", "super_read_only") if self.before.is_on(name)}
                 by_hand.set_variables(conn, closed)
                 self._set_again(conn, self.before.dynamic - {*NEVER_PERSISTED})
 
+    def put_values_back(self) -> None:
+        """Restore the variables that do not depend on the server's role."""
+        if (self._is_configured or self.is_switched) and not self.is_copy:
+            was = {change.name: change.old for change in reversed(self.plan.changes) if change.when is When.ONLINE}
+            rest = {name: value for name, value in self._of_replication().items() if not name.endswith("_enabled")}
+            with self.connect() as conn:
+                by_hand.set_variables(conn, was | rest)
+
     def put_replication_back(self) -> None:
-        """Restore variables, source and threads. On a primary, this can release commits without acknowledgement."""
-        if not self._is_touched:
+        """Restore source, semi-sync and threads. On a primary, this can release commits without acknowledgement."""
+        if not (self._is_configured or self.is_switched or self.is_redirected):
             return
         with self.connect() as conn:
             if self.is_copy:
                 by_hand.set_source(conn, None)
                 return
-            if self._source is not None or not self.before.has_source:  # else its source is recorded in a file
+            # Without `_source`, an existing source is recorded in a file.
+            if self.is_redirected and (self._source is not None or not self.before.has_source):
                 by_hand.set_source(conn, self._source)
-            was = {change.name: change.old for change in reversed(self.plan.changes) if change.when is When.ONLINE}
-            off = {"rpl_semi_sync_source_enabled": "OFF", "rpl_semi_sync_replica_enabled": "OFF"}
-            by_hand.set_variables(conn, was | off | self._of_replication(exactly=True))
+            off = {by_hand.SOURCE_SWITCH: "OFF", "rpl_semi_sync_replica_enabled": "OFF"}
+            needed = int(self.before.variables.get("rpl_semi_sync_source_wait_for_replica_count", 1))
+            if self.is_switched and self.before.semi_sync_clients < needed:
+                # Its commits were asynchronous. Those that now wait under raftctl's timeout would wait for ever.
+                by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF"})
+            by_hand.set_variables(conn, off | self._of_replication(exactly=True))
             if by_hand.read_state(conn).acknowledges != self.before.acknowledges:
                 by_hand.pause_receiver(conn)  # it reads the setting when it connects
             by_hand.resume_replication(conn, self.before)
@@ -227,13 +267,11 @@ class ServerChange:
             return not self.before.plugins <= by_hand.loaded_plugins(conn)
 
     def reopen(self) -> None:
-        """Restore read_only and offline_mode."""
-        if self._is_touched and not self.is_copy:
+        """Restore read_only and offline_mode, if bootstrap may have changed them."""
+        if self.is_switched and not self.is_copy:
             with self.connect() as conn:
-                if not self.before.is_on("super_read_only"):
-                    fencing.allow_writes(conn, only_admins=self.before.is_on("read_only"))
-                if not self.before.is_on("offline_mode"):
-                    fencing.set_online(conn)
+                names = ("super_read_only", "read_only", "offline_mode")
+                by_hand.set_variables(conn, {name: self.before.variables[name] for name in names})
 
     def tidy_up(self) -> None:
         """Restore the DBA's files and persisted values, and remove raftctl's accounts and plugins."""

@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from raftctl.bootstrap import formation
 from raftctl.bootstrap.change_over import change_over
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.server_change import ServerChange
@@ -14,7 +13,6 @@ from raftctl.bootstrap.set_up import start_units, stop_units, uninstall
 from raftctl.client.waiting import on_all, poll
 from raftctl.errors import RaftctlError
 from raftctl.mysql import by_hand
-from raftctl.mysql.observe import observe
 
 T = TypeVar("T")
 
@@ -27,50 +25,54 @@ def put_back(
 ) -> list[str]:
     """Remove raftctl from `hosts`, and restore the servers. Return lines that say how far that got.
 
-    `may_be_formed`: the controllers may have taken over. Then the primary is opened only if all of them have stopped
-    before any failover. Otherwise there could be two primaries."""
-    servers, problems = [primary, *replicas], []
+    The primary is opened only if no replica has been promoted, and no controllers could promote one later.
+    `may_be_formed`: the controllers may have taken over; `hosts` are then all hosts."""
+    servers = [primary, *replicas]
+    problems: list[str] = []
 
-    def each(step: Callable[[T], None], items: Sequence[T]) -> None:
+    def each(step: Callable[[T], None], items: Sequence[T]) -> list[T]:
+        """Return the items for which the step has failed."""
+        failed = []
+
         def attempt(item: T) -> None:
             try:
                 step(item)
             except RaftctlError as error:
+                failed.append(item)
                 problems.append(f"not put back: {error}")
 
         on_all(attempt, items)
+        return failed
 
     if may_be_formed:
         each(lambda plan: stop_units(plan.host), hosts)
-        each(lambda server: _require_follower(server, primary), replicas)
-        if problems:
-            each(lambda plan: start_units(plan.host), hosts)
-            advice = "the controllers stay in charge: see `raftctl status`, and run the same command again"
-            return [*problems, advice, *map(_state, servers)]
-    each(uninstall, hosts)
+    followers = [server for server in replicas if may_be_formed or server.before.has_source]
+    has_other_primary = each(lambda server: server.require_follower(primary, is_certain=may_be_formed), followers)
+    if may_be_formed and problems:
+        each(lambda plan: start_units(plan.host), hosts)
+        advice = "the controllers stay in charge: see `raftctl status`, and run the same command again"
+        return [*problems, advice, *map(_state, servers)]
+    left = [plan.host.name for plan in each(uninstall, hosts)]
+    if may_be_formed and (primary.host.name in left or 2 * len(left) > len(hosts)):
+        advice = f"the controllers of {', '.join(left)} could take over again: run playbooks/uninstall.yml"
+        return [*problems, advice, *map(_state, servers)]
     each(ServerChange.put_options_back, servers)
-    each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
-    each(ServerChange.put_replication_back, [primary])
-    each(lambda _: _plugins_back(primary, replicas), [primary])
-    each(ServerChange.reopen, servers)
+    each(ServerChange.put_values_back, replicas)
+    if not has_other_primary:
+        each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
+        each(ServerChange.put_replication_back, [primary])
+    each(ServerChange.put_values_back, [primary])
+    if not has_other_primary:
+        each(lambda _: _plugins_back(primary, replicas), [primary])
+        each(ServerChange.reopen, servers)
     each(ServerChange.tidy_up, servers)
     return [*(problems or ["bootstrap has put back what it had changed"]), *map(_state, servers)]
-
-
-def _require_follower(server: ServerChange, primary: ServerChange) -> None:
-    """Raise RaftctlError if a controller has promoted this server."""
-    with server.connect() as conn:
-        seen = observe(conn)
-    with primary.connect() as conn:
-        source = observe(conn)
-    if seen.accepts_writes or not seen.holds <= source.gtid_executed | source.gtid_owned:
-        raise RaftctlError(f"{server.host.name} has taken over from {primary.host.name}")
 
 
 def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:
     if any(server.has_other_generation() for server in (primary, *replicas)):
         with primary.connect() as conn:
-            formation.refuse_writes(conn, primary.host.name, timeout=_READ_ONLY_SECONDS)
+            primary.close(conn, timeout=_READ_ONLY_SECONDS)
             change_over(conn, primary, replicas, back=True)
 
 
@@ -90,5 +92,7 @@ def _state(server: ServerChange) -> str:
             words.append("replicates" if state.replicates else "replication is stopped")
         if server.is_copy:
             words.append("keeps raftctl's option file, and the data that CLONE has copied")
+        elif kept := [one.name for one in server.plan.needs_restart if state.variables[one.name] != one.old]:
+            words.append(f"keeps raftctl's {', '.join(kept)} until its next start")
         return f"{name}: {', '.join(words)}"
     return f"{name}: mysqld does not answer"

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftctl.cli.changes import DryRun, Yes, approved, show_plan
@@ -47,7 +49,7 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
             if plan.changed:
                 show_findings(plan.warnings)
                 approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
-        with shown() as progress:
+        with _ended_like_ctrl_c(), shown() as progress:
             report = run(cluster, progress=progress, by=requester(), timeout=options.timeout or TIMEOUT_SECONDS)
     except PreflightError as error:
         show_findings(error.findings)
@@ -57,6 +59,19 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     show_findings(report.warnings)
     done = "is set up" if report.changed else "was already set up: nothing was changed"
     result([*report.changed, f"{report.cluster} {done}; the primary is {report.primary}"], report, options.output)
+
+
+@contextlib.contextmanager
+def _ended_like_ctrl_c() -> Iterator[None]:
+    """Let bootstrap put the servers back if its terminal closes, or if it gets SIGTERM. `nohup` still works."""
+    numbers = [number for number in (signal.SIGHUP, signal.SIGTERM) if signal.getsignal(number) is signal.SIG_DFL]
+    for number in numbers:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)
 
 
 def show_findings(findings: Sequence[Finding]) -> None:

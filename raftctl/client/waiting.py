@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Final, TypeVar
 
 from raftctl.client.api import ApiClient
@@ -33,6 +33,7 @@ def on_all(work: Callable[[T], None], items: Sequence[T]) -> None:
     """Call `work` for all items in parallel. When all calls have ended, raise the first error, if any."""
     with ThreadPoolExecutor(max_workers=max(1, len(items))) as pool:
         futures = [pool.submit(work, item) for item in items]
+        wait(futures)  # after a Ctrl-C in here, leaving the pool still waits: the caller may undo the work
     for future in futures:
         future.result()
 

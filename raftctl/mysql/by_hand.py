@@ -27,7 +27,9 @@ from raftctl.secret import Secret
 FORMER_PLUGINS: Final = {"rpl_semi_sync_master": "semisync_master.so", "rpl_semi_sync_slave": "semisync_slave.so"}
 CURRENT_NAMES: Final = dict(zip(FORMER_PLUGINS, ("rpl_semi_sync_source", "rpl_semi_sync_replica"), strict=True))
 LIBRARIES: Final = PLUGINS | FORMER_PLUGINS | {"group_replication": "group_replication.so"}
+SOURCE_SWITCH: Final = "rpl_semi_sync_source_enabled"
 STOP_SECONDS: Final = 120.0  # an applier first finishes its transactions
+_ON: Final = (SOURCE_SWITCH, "ON")
 _BUSY_SECONDS: Final = 5.0
 _RETRY_SECONDS: Final = 0.005
 _NEED_NO_APPLIER: Final = frozenset(
@@ -132,7 +134,8 @@ def set_variables(conn: Connection, wanted: Mapping[str, str]) -> None:
     if pauses:
         conn.execute("STOP REPLICA SQL_THREAD FOR CHANNEL ''", timeout=STOP_SECONDS)
     try:
-        for name, value in differing.items():
+        # Semi-sync goes on last: a commit keeps the timeout with which it began to wait.
+        for name, value in sorted(differing.items(), key=lambda one: (current_name(one[0]), one[1]) == _ON):
             _assign(conn, "GLOBAL", name, value)
     finally:
         if pauses and conn.is_open:

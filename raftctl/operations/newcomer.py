@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -72,16 +72,20 @@ class Newcomer:
             raise PreflightError(self.findings)
         self._server: ServerPlan | None = None
 
-    def plan_server(self, others: Iterable[MySQLObservation]) -> list[str]:
+    def plan_server(self, others: Mapping[str, MySQLObservation]) -> list[str]:
         """Plan the changes to its mysqld, and return them as text. `others`: the members. Raises PreflightError."""
-        name, own = self.host.name, self.found.mysql and self.found.mysql.server_uuid
+        name = self.host.name
+        taken = [str(seen.server_id) for member, seen in others.items() if member != name]
+        is_unknown = any(host.has_mysql and host.name not in (name, *others) for host in self._cluster.hosts)
+        if is_unknown and self.found.state is not None:  # a silent member may have the same
+            taken.append(self.found.state.variables["server_id"])
         plans, findings = plan_servers(
             self._cluster,
             {name: self.found},
             cluster_id=self._credentials.secrets.cluster_id,
             primary="",
             is_formed=False,
-            taken_ids=[str(seen.server_id) for seen in others if seen.server_uuid != own],
+            taken_ids=taken,
         )
         if failures(findings):
             raise PreflightError(findings)

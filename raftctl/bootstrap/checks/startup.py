@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -92,7 +93,7 @@ print(json.dumps({
 """
 )
 # A mysqld that root starts reads its files before it changes its user. Root runs only a program that is root's own.
-_PRINT_DEFAULTS: Final = (
+_ASK: Final = (
     _PROCESS
     + """def printed(user, group):
     def become():
@@ -102,24 +103,25 @@ _PRINT_DEFAULTS: Final = (
             os.setgid(group)
             os.setuid(user)
     first = [word for word in arguments if re.match("--(no-)?defaults", word)]
-    return subprocess.run(program + first + ["--print-defaults"], env=environment, cwd="/", preexec_fn=become,
-                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, timeout=8).stdout
+    return subprocess.run(program + first + [sys.argv[2]], env=environment, cwd="/", preexec_fn=become, timeout=8,
+                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
 def is_roots(path):
-    return os.lstat(path).st_uid == 0 and (path == "/" or is_roots(os.path.dirname(path)))
+    return os.path.lexists(path) and os.lstat(path).st_uid == 0 and (path == "/" or is_roots(os.path.dirname(path)))
 said = printed(uid, gid)
-if b"--" not in said and end == 1 and is_roots(os.path.abspath(program[0])) and is_roots(os.path.realpath(program[0])):
+is_trusted = end == 1 and is_roots(os.path.abspath(program[0])) and is_roots(os.path.realpath(program[0]))
+if sys.argv[2] == "--print-defaults" and b"--" not in said and is_trusted:
     environment = {name: value for name, value in environment.items() if name.startswith("MYSQL_")}
     said = printed(0, 0)
     said = said if b"--user=" in said or given("user") else b""
 print(json.dumps(said.decode(errors="replace")))
 """
 )
-# Whoever owns a part of the path could point it at any file, so the file is changed with that user's rights.
+# Whoever owns a directory or link on the path could point it at any file, so the file is changed with that user's rights.
 _REPLACE: Final = """import base64, json, os, shutil, sys, tempfile
 path, data = sys.argv[1], json.load(sys.stdin)
 def owners(path):
     while path != "/":
-        if os.path.lexists(path):
+        if os.path.islink(path) or os.path.isdir(path):
             yield os.lstat(path)
         path = os.path.dirname(path)
 for found in list(owners(path)) + list(owners(os.path.realpath(path))):
@@ -151,6 +153,10 @@ except BaseException:
 os.fsync(os.open(os.path.dirname(path), os.O_RDONLY))
 """
 _REPLACE_SECONDS: Final = 30.0
+_FATAL: Final = re.compile(
+    r"(?<=\[ERROR\] \[MY-0000\d\d\] \[Server\] )unknown (?:variable |option )'-*(?P<name>[^=']+)"
+    r"|(?:Error while setting value|Found option without preceding group|Wrong group definition).*"
+)
 
 
 class Startup(msgspec.Struct, frozen=True, kw_only=True):
@@ -195,8 +201,18 @@ def read_startup(machine: Host, socket: str, variables: Mapping[str, str]) -> St
 
 def printed_options(machine: Host, socket: str) -> list[Option]:
     """Ask mysqld's own program which options it would get from its files now. Raises HostError."""
-    said = run_python(machine, _PRINT_DEFAULTS, [socket], str)
-    return [_argument(word.strip()) for word in f" {said.partition(':')[2].strip()}".split(" --")[1:]]
+    said = run_python(machine, _ASK, [socket, "--print-defaults"], str).partition("following arguments:")[2]
+    return [_argument(word.strip()) for word in f" {said.strip()}".split(" --")[1:]]
+
+
+def startup_error(machine: Host, socket: str, variables: Mapping[str, str]) -> str | None:
+    """Return why mysqld would not start with its option files as they are now. Raises HostError.
+
+    This check of mysqld ends at the first option of a plugin that INSTALL PLUGIN has installed."""
+    found = _FATAL.search(run_python(machine, _ASK, [socket, "--validate-config"], str))
+    if found is None or (found["name"] and option(found["name"], None).name in variables):
+        return None
+    return f"unknown option {found['name']}" if found["name"] else found[0]
 
 
 def replace_file(machine: Host, path: str, data: bytes | None) -> None:

@@ -45,6 +45,8 @@ class Site:
         hand_made.replicate(self.sql, "db2", self.replicas, host="localhost", port=port, semi_sync=word)
         self.sql("db1", "SET GLOBAL max_connections = 321")
         self.sql("db2", "SET PERSIST innodb_flush_log_at_trx_commit = 2")
+        if "db3" in self.names:  # as in a my.cnf that is the same on all servers
+            self.sql("db3", f"SET GLOBAL rpl_semi_sync_{word}_timeout = 200, GLOBAL rpl_semi_sync_{word}_enabled = ON")
         self.shop = hand_made.Shop("127.0.0.1", port)
 
     def snapshot(self):
@@ -68,6 +70,7 @@ class Site:
             wait_until(lambda name=name: hand_made.replicates(self.sql, name), what=f"{name} replicates")
         wait_until(lambda: hand_made.acknowledging(self.sql, "db2") >= len(self.replicas), what="acknowledgements")
         self.shop.wait_for_writes()
+        self.shop.verify(self.sql, self.replicas)
 
     def status(self):
         return json.loads(run_program("-i", str(self.sandbox.inventory), "-o", "json", "status", timeout=60).stdout)
@@ -92,7 +95,10 @@ def pending(site):
 def test_it_is_adopted_without_harm(distribution, record_property):
     with site_of(distribution) as site:
         pids, logs = {name: mysqld_pid(site.sandbox, name) for name in site.names}, site.first_binary_logs()
-        assert failures(examine(site.cluster)) == []
+        file = site.sandbox.directory / "db3" / "dba-1.cnf"
+        file.write_text((text := file.read_text()) + "max_conections = 5\n")  # changed since its start
+        assert [(found.host, found.check) for found in failures(examine(site.cluster))] == [("db3", "settings")]
+        file.write_text(text)
         planned = bootstrap(site.cluster, dry_run=True)
         assert "db2: sync_binlog: 0 -> 1, at once" in planned.changed
         assert [line.partition(":")[0] for line in planned.changed if "mysqld restarted" in line] == ["db1", "db3"]
@@ -190,3 +196,19 @@ def test_a_failure_at_any_step_puts_everything_back(distribution):
         assert len(failed) >= 15, failed
         assert bootstrap(site.cluster).primary == "db2"
         site.require_working()
+
+
+def test_a_failover_by_another_tool_is_not_undone(distribution):
+    with site_of(distribution) as site:
+
+        def fail_over(step):
+            if step == "db3: changing mysqld's settings":
+                site.sql("db2", "SET GLOBAL super_read_only = ON")
+                executed = site.sql("db2", "SELECT @@gtid_executed")
+                site.sql("db1", f"DO WAIT_FOR_EXECUTED_GTID_SET('{executed}'); STOP REPLICA; RESET REPLICA ALL")
+                site.sql("db1", "SET GLOBAL read_only = OFF")
+
+        with pytest.raises(RaftctlError):
+            bootstrap(site.cluster, progress=fail_over, timeout=5)
+        assert [site.sql(name, "SELECT @@read_only") for name in ("db1", "db2")] == ["0", "1"]
+        assert site.sql("db1", "SHOW REPLICA STATUS") == ""

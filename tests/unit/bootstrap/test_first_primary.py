@@ -230,3 +230,15 @@ def test_the_errant_transactions_of_a_replica_are_named() -> None:
 def test_accounts_from_before_the_gtids_are_copied() -> None:
     first = choose(db2=server(), **{name: server(unused=True) for name in ("db1", "db3", "ro1")})
     assert (first.name, set(first.seeds)) == ("db2", {"db1", "db3", "ro1"})
+
+
+def test_a_primary_that_a_killed_bootstrap_left_read_only_stays_the_primary() -> None:
+    replica = replica_of(SOURCE, f"{SOURCE}:1-5", read_only=False)
+    assert choose(db2=server(f"{SOURCE}:1-5", uuid=SOURCE), db1=replica, db3=replica, ro1=replica).name == "db2"
+
+
+def test_two_read_only_sources_of_each_other_are_refused() -> None:
+    first = msgspec.structs.replace(replica_of("r", f"{SOURCE}:1-5"), server_uuid=SOURCE)
+    with pytest.raises(RefusedError) as caught:
+        choose(db1=first, db2=replica_of(SOURCE, f"{SOURCE}:1-5"))
+    assert caught.value.reason == PrimaryRefusal.NONE_WRITABLE
