@@ -18,8 +18,6 @@ from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.checks.reachability import check_reachability
-from raftctl.bootstrap.checks.startup import startup_error
 from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
@@ -34,27 +32,24 @@ from raftctl.bootstrap.existing_cluster import (
     with_uids,
 )
 from raftctl.bootstrap.host_plan import HostPlan, plan_host
-from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
+from raftctl.bootstrap.new_cluster import find_primary, is_in_use, plan_adoption
+from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.rolling import change_in_turn
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
 from raftctl.bootstrap.server_change import ServerChange
-from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import PreflightError, install, remove_old_controller, start
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
-from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
+from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoint
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
-from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.server_config import When
-from raftctl.mysql.variables import gtid_executed
 
 TIMEOUT_SECONDS = 120.0
 MYSQLD_START_SECONDS = 20.0
@@ -121,51 +116,13 @@ def _examine_plan(
         return plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True)[1]
     try:
         require_odd_number(cluster)
-        first = _choose(cluster, facts, secrets)
+        first = find_primary(cluster, facts, secrets)
     except (RefusedError, UsageError) as error:
         return [failure(cluster.name, "primary", str(error), error.hint)]
     return [
         passed(cluster.name, "primary", f"{first.name}: {first.why}"),
-        *_plan_new(cluster, facts, secrets, first)[1],
+        *plan_adoption(cluster, facts, secrets, first)[1],
     ]
-
-
-def _choose(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets) -> FirstPrimary:
-    servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
-
-    def executed(name: str) -> GTIDSet:
-        host = cluster.host(name)
-        admin = admin_endpoint(host, cluster.admin, admin_secret(cluster.admin))
-        with log_in(own_endpoint(host, secrets) if servers[name].own_account else admin) as conn:
-            return gtid_executed(conn)
-
-    first = choose_primary(cluster.hosts, read_sources_last(servers, executed), in_group=cluster.engine is Engine.GROUP)
-    # A working replica has in its relay log what the primary may have purged.
-    working = {name for name, found in facts.items() if found.state is not None and found.state.replicates}
-    return msgspec.structs.replace(first, seeds=tuple(name for name in first.seeds if name not in working))
-
-
-def _is_in_use(facts: Mapping[str, HostFacts], first: FirstPrimary) -> bool:
-    mysql = facts[first.name].mysql
-    return mysql is not None and not mysql.unused and first.has_data
-
-
-def _plan_new(
-    cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets, first: FirstPrimary
-) -> tuple[dict[str, ServerPlan], list[Finding]]:
-    primary = first.name if _is_in_use(facts, first) else ""
-    plans, findings = plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=False)
-    for name, found in facts.items():
-        if found.state is not None and found.state.applier_error and name not in (first.name, *first.seeds):
-            what = f"its replication has stopped: {found.state.applier_error}"
-            findings.append(failure(name, "data", what, "repair it, or empty this server so that it gets a copy"))
-        plan = plans.get(name)
-        if plan is not None and plan.restart:
-            host, variables = plan.server.host, plan.server.state.variables
-            if error := startup_error(reach(host), host.mysql_socket, variables):
-                what = f"mysqld would not start again with its option files: {error}"
-                findings.append(failure(name, "settings", what, "correct them: see `mysqld --validate-config`"))
-    return plans, findings + check_reachability(cluster, facts)
 
 
 class _Bootstrap:
@@ -195,8 +152,10 @@ class _Bootstrap:
         if state is None:
             require_odd_number(self._cluster)
         if state is None and not is_formed(self._cluster, facts):
-            first = _choose(self._cluster, facts, secrets)  # if no server can be the primary, refuse before any change
-            servers, findings = _plan_new(self._cluster, facts, secrets, first)
+            first = find_primary(
+                self._cluster, facts, secrets
+            )  # if no server can be the primary, refuse before any change
+            servers, findings = plan_adoption(self._cluster, facts, secrets, first)
         else:
             primary = writable_server(facts)
             servers, findings = plan_servers(
@@ -243,7 +202,7 @@ class _Bootstrap:
                 plans,
                 first,
                 new=[found.name for found in new],
-                in_use=_is_in_use(facts, first),
+                in_use=is_in_use(facts, first),
                 secrets=secrets,
                 admin_password=self._admin_password,
                 progress=self._progress,
@@ -385,7 +344,7 @@ class _Bootstrap:
             facts[first.name].state,
             durability.required_acks(self._cluster.settings, data_names(self._cluster.hosts)),
         )
-        if _is_in_use(facts, first) and first.group is None and state is not None:
+        if is_in_use(facts, first) and first.group is None and state is not None:
             self._note([f"{first.name}: read-only for a moment; then the replicas use raftctl's account and TLS"])
             waits = state.variables[_ACKS] if state.is_on("rpl_semi_sync_source_enabled") else "0"
             self._note([f"{first.name}: {_ACKS}: {waits} -> {acks}"] if waits != str(acks) else [])

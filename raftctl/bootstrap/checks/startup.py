@@ -103,20 +103,23 @@ _ASK: Final = (
             os.setgid(group)
             os.setuid(user)
     first = [word for word in arguments if re.match("--(no-)?defaults", word)]
-    return subprocess.run(program + first + [sys.argv[2]], env=environment, cwd="/", preexec_fn=become, timeout=8,
-                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
+    rest = [word for word in arguments if word not in first and not re.match("-D|--daemonize", word)]
+    return subprocess.run(program + first + [sys.argv[2]] + rest, env=environment, cwd="/", timeout=8,
+                          preexec_fn=become, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT).stdout
 def is_roots(path):
-    return os.path.lexists(path) and os.lstat(path).st_uid == 0 and (path == "/" or is_roots(os.path.dirname(path)))
+    is_own = os.path.lexists(path) and os.lstat(path).st_uid == 0
+    return is_own and (path == "/" or is_roots(os.path.dirname(path)))
 said = printed(uid, gid)
 is_trusted = end == 1 and is_roots(os.path.abspath(program[0])) and is_roots(os.path.realpath(program[0]))
-if sys.argv[2] == "--print-defaults" and b"--" not in said and is_trusted:
+if sys.argv[2] == "--print-defaults" and b"--skip_replica_start" not in said and is_trusted:
     environment = {name: value for name, value in environment.items() if name.startswith("MYSQL_")}
-    said = printed(0, 0)
-    said = said if b"--user=" in said or given("user") else b""
+    as_root = printed(0, 0) if uid and os.geteuid() == 0 else b""
+    said = as_root if b"--user=" in as_root and b"--user=" not in said else said
 print(json.dumps(said.decode(errors="replace")))
 """
 )
-# Whoever owns a directory or link on the path could point it at any file, so the file is changed with that user's rights.
+# The owner of a directory or link on the path could point it at any file, so this takes that user's rights.
 _REPLACE: Final = """import base64, json, os, shutil, sys, tempfile
 path, data = sys.argv[1], json.load(sys.stdin)
 def owners(path):
