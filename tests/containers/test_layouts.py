@@ -16,7 +16,7 @@ from tests.support.container_hosts import ContainerHosts, container_hosts
 from tests.support.layouts import PERCONA_RPM, TARBALL
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.docker, pytest.mark.long, pytest.mark.timeout(900)]
 
 MYSQLD = "/usr/local/mysql/bin/mysqld --defaults-file=/usr/local/mysql/etc/my.cnf"
 DIRECTORY = "/etc/raft ctl %n $HOME"
