@@ -75,6 +75,8 @@ core: $(READY) ## failovers of both engines; bootstrap, upgrade and migration; n
 	$(ON_CLUSTERS) -m core
 
 integration: $(READY) ## `make core`, and all other tests on real MySQL, processes and networks; needs root and a Docker engine
+	@# One test has hosts with MySQL 8.0.
+	@! command -v micromamba >/dev/null || $(MAKE) --silent server MYSQL=8.0
 	$(ON_CLUSTERS) -m 'not fast and not quick and not long'
 
 long: $(READY) ## what the tests above leave out because it takes long; needs root and a Docker engine

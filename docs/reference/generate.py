@@ -75,6 +75,7 @@ def settings() -> str:
     mysql = member_settings(
         version=(9, 7, 0), server_id=1, report_host="192.0.2.11", report_port=3306, admin_port=33062
     )
+    defaults = ", ".join(f"`{setting.variable}`" for setting in mysql if setting.is_default)
     return f"""# Settings
 
 All settings are in the inventory, an Ansible file. This is `inventory.example.yaml`, with every setting and its
@@ -90,9 +91,10 @@ With `engine: group`, it also changes {in_group}.
 ## Settings of MySQL
 
 `bootstrap` writes them to the file `zz-raftctl.cnf`, beside your own option files. Do not edit it. mysqld reads it
-last, so it overrides yours. Only `port`, `socket`, `bind_address` and the names of the logs stay as you have set them.
+last, so it overrides yours. But `server_id` stays if it is unique, and the logs keep their names.
 
-You may change `binlog_expire_logs_seconds` and `replica_parallel_workers`: use `SET PERSIST` on each host.
+These are only defaults: {defaults}.
+To choose your own value, set it in your option file and run `raftctl bootstrap`, or use `SET PERSIST`.
 
 ```ini
 {render(setting for setting in mysql if not setting.is_correction)}```

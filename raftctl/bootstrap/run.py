@@ -152,9 +152,7 @@ class _Bootstrap:
         if state is None:
             require_odd_number(self._cluster)
         if state is None and not is_formed(self._cluster, facts):
-            first = find_primary(
-                self._cluster, facts, secrets
-            )  # if no server can be the primary, refuse before any change
+            first = find_primary(self._cluster, facts, secrets)  # it refuses before any change
             servers, findings = plan_adoption(self._cluster, facts, secrets, first)
         else:
             primary = writable_server(facts)

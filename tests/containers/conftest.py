@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.adoption import WELL_SET_UP, Adoption, adopt
+from tests.support.adoption import DEFAULTS_WITH_GTIDS, Adoption, adopt
 from tests.support.container_hosts import ContainerHosts, container_hosts
 from tests.support.stage import Stage
 
@@ -22,7 +22,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def adopted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Adoption]:
     """db1 was in use before. db2 and db3 were empty."""
     with container_hosts(tmp_path_factory.mktemp("hosts"), subnet="10.213.78") as running:
-        yield adopt(running, WELL_SET_UP, data_bytes=DATA_BYTES)
+        yield adopt(running, DEFAULTS_WITH_GTIDS, data_bytes=DATA_BYTES)
 
 
 @pytest.fixture(scope="session")

@@ -24,11 +24,11 @@ def test_a_primary_at_work_is_adopted_without_a_restart(adopted: Adoption) -> No
 
 
 @pytest.mark.long
-def test_a_primary_with_defaults_and_a_gigabyte_is_restarted_once(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_a_primary_with_a_gigabyte_that_needs_a_restart_gets_one(tmp_path_factory: pytest.TempPathFactory) -> None:
     with container_hosts(tmp_path_factory.mktemp("adoptable"), subnet="10.213.79") as hosts:
         hosts.wait_for_units("db1", "mysql")
         hosts.sql("db1", "SET PERSIST sync_binlog = 0")  # it would override raftctl's option file
-        adoption = adopt(hosts, DEFAULTS_WITH_GTIDS, data_bytes=GIGABYTE)
+        adoption = adopt(hosts, f"{DEFAULTS_WITH_GTIDS}performance_schema = OFF\n", data_bytes=GIGABYTE)
         check(adoption)
         assert adoption.restarted
         assert '"changed": []' in hosts.raftctl("-o", "json", "bootstrap", "--yes")

@@ -14,17 +14,6 @@ from tests.support.paced_writer import PacedWriter
 MEMBERS = ("db1", "db2", "db3")
 ROW_BYTES = 8 << 10
 CONTENT = f"SELECT COUNT(*), SUM(CRC32(pad)) FROM {APPLICATION}.filler"
-# What `raftctl doctor` asks of a server that is not to be restarted, on top of MySQL's own defaults.
-WELL_SET_UP = """\
-[mysqld]
-bind_address = *
-admin_address = 127.0.0.1
-gtid_mode = ON
-enforce_gtid_consistency = ON
-sync_relay_log = 1
-skip_replica_start = ON
-plugin_load_add = semisync_source.so;semisync_replica.so;mysql_clone.so
-"""
 DEFAULTS_WITH_GTIDS = """\
 [mysqld]
 bind_address = *

@@ -77,10 +77,10 @@ class Site:
 
 
 @contextlib.contextmanager
-def site_of(distribution, **shape):
+def site_of(distribution, *more_options, **shape):
     old = distribution.version < (9, 0, 0)
     options = OptionFile(hand_made.OLD_SEMI_SYNC if old else hand_made.SEMI_SYNC)
-    with start_servers(options, settings=CALM_SETTINGS, **shape) as sandbox:
+    with start_servers(options, *more_options, settings=CALM_SETTINGS, **shape) as sandbox:
         site = Site(sandbox, old_plugins=old)
         with site.shop.writing():
             yield site
@@ -152,6 +152,20 @@ def test_the_only_replica_that_acknowledges_is_not_restarted(distribution):
         site.require_working()
         assert [mysqld_pid(site.sandbox, name) for name in site.names] == pids
         assert pending(site) == {"db1": ["admin_address"], "db2": ["admin_address"]}
+
+
+def test_a_primary_that_must_be_restarted_is_announced_and_opened_again(distribution):
+    with site_of(distribution, OptionFile("[mysqld]\nperformance_schema = OFF\n", "db2")) as site:
+        warnings = bootstrap(site.cluster, dry_run=True).warnings
+        assert ("db2", "restart") in [(found.host, found.check) for found in warnings]
+
+        def write_before_the_controllers_start(step):
+            if step == "waiting for the controllers to elect a leader":
+                site.require_working()
+
+        assert bootstrap(site.cluster, progress=write_before_the_controllers_start).primary == "db2"
+        site.require_working()
+        assert site.sql("db2", "SELECT @@performance_schema, @@innodb_flush_log_at_trx_commit") == "1\t1"
 
 
 @pytest.mark.timeout(900)
