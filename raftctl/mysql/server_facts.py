@@ -10,6 +10,7 @@ import msgspec
 
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, is_own, policy_privileges
 from raftctl.mysql.certificates import read_certificate
@@ -87,6 +88,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     tables: UserTables | None  # None if only raftctl's account could log in: that account cannot see user tables
     tls: bool
     verifiable: bool = True  # replicas can verify its certificate
+    certificate: ServerCertificate = ServerCertificate(b"")
     channels: tuple[ReplicationChannel, ...] = ()
     missing_privileges: tuple[str, ...] = ()  # privileges that the DBA's account lacks to create raftctl's account
     own_account: bool = False  # raftctl's account works
@@ -160,6 +162,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
     channels = tuple(ReplicationChannel(*row.values()) for row in conn.query(_CHANNELS))
     versions = variables["tls_version"].lower()
     tls = bool(status["Ssl_server_not_after"]) and ("tlsv1.2" in versions or "tlsv1.3" in versions)
+    certificate = read_certificate(conn.endpoint, None, timeout=conn.timeout) if tls else ServerCertificate(b"")
     tablespaces = conn.query(_TABLESPACES)[0]
     view = read_view(conn)
     return ServerFacts(
@@ -175,7 +178,8 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         gtid_purged=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_purged")),
         tables=user_tables(conn) if is_admin else None,
         tls=tls,
-        verifiable=tls and bool(read_certificate(conn.endpoint, None, timeout=conn.timeout).authority),
+        verifiable=bool(certificate.authority),
+        certificate=certificate,
         channels=channels,
         own_account=own_account,
         has_grant_tables=_has_grant_tables(conn),

@@ -16,6 +16,7 @@ from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import violations
 from raftctl.mysql.server_facts import Plugin, Replica, ReplicationChannel, ServerFacts, UserTables
 from tests.support.bootstrap_builders import a_mysql_facts
+from tests.support.server_certificates import generated
 
 GTIDS = GTIDSet.parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5")
 GROUP = Engine.GROUP
@@ -91,6 +92,11 @@ _FILTER = {"replication_filters": (("replicate_wild_ignore_table", "app.%"),)}
 _OUTSIDER = (Replica("uuid-1", 1), Replica("uuid-9", 9, "reports"))
 _NO_CLONE = frozenset({"rpl_semi_sync_source", "rpl_semi_sync_replica"})
 _CONTROL = {"connection_control_failed_connections_threshold": "3", "connection_control_max_connection_delay": "9000"}
+_VERIFYING = {
+    "group": GroupView("uuid-1"),
+    "group_replication_communication_stack": "MYSQL",
+    "group_replication_ssl_mode": "VERIFY_CA",
+}
 
 CASES = [
     *(Case(name, {name: value}) for name, value in _WRONG_SETTINGS.items()),
@@ -123,6 +129,8 @@ CASES = [
     Case("proxy-protocol", {"proxy_protocol_networks": "::1, 192.0.2.0/24"}),
     Case("tls", {"tls": False, "verifiable": False, "tls_version": ""}),
     Case("certificate", {"verifiable": False}),
+    Case("group-verification", {"certificate": generated()}, {"certificate": generated()}, GROUP),
+    Case("certificate-for-group", {"certificate": generated()}, {"certificate": generated(), **_VERIFYING}, GROUP),
     Case("common-tls-version", {"tls_version": "TLSv1.2"}, {"tls_version": "TLSv1.3"}),
     Case("admin-address", {"admin_address": "192.0.2.2"}),
     Case("dba-privileges", {"missing_privileges": ("CLONE_ADMIN",)}),

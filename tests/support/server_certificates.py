@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import ssl
 from pathlib import Path
 
 from cryptography import x509
@@ -11,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node
+from raftctl.cluster.state import ServerCertificate
 from raftctl.mysql.client import Connection
 
 LONG_AGO = dt.timedelta(days=11 * 365)  # a certificate of then has expired
@@ -24,7 +26,7 @@ def new_pair(name: str, *, issuer: KeyPair | None = None, age: dt.timedelta = dt
     return KeyPair(own.certificate + issuer.certificate, own.key)
 
 
-def new_issuer(name: str, by: KeyPair | None = None) -> KeyPair:
+def new_issuer(name: str, by: KeyPair | None = None, *, key_ids: bool = False) -> KeyPair:
     """Create a CA, or one below `by`."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -41,10 +43,29 @@ def new_issuer(name: str, by: KeyPair | None = None) -> KeyPair:
     )
     signer = serialization.load_pem_private_key(by.key, password=None) if by else key
     assert isinstance(signer, ec.EllipticCurvePrivateKey)
+    if key_ids:
+        builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        signed_by = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
+        builder = builder.add_extension(signed_by, critical=False)
     private = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     return KeyPair(builder.sign(signer, hashes.SHA256()).public_bytes(serialization.Encoding.PEM), private)
+
+
+def generated(name: str = "Generated_CA", *, key_ids: bool = False) -> ServerCertificate:
+    """Return a certificate with a CA of its own. Without `key_ids`, both are as MySQL generates them."""
+    return shown(*generated_pair(name, key_ids=key_ids))
+
+
+def shown(server: KeyPair, issuer: KeyPair) -> ServerCertificate:
+    return ServerCertificate(*(ssl.PEM_cert_to_DER_cert(pair.certificate.decode()) for pair in (server, issuer)))
+
+
+def generated_pair(name: str, *, key_ids: bool) -> tuple[KeyPair, KeyPair]:
+    """Return a server's certificate and its new CA."""
+    issuer = new_issuer(name, key_ids=key_ids)
+    return new_issuer("server", issuer, key_ids=key_ids), issuer
 
 
 def write(directory: Path, pair: KeyPair, *more: KeyPair) -> dict[str, str]:

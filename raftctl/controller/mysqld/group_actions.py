@@ -13,7 +13,13 @@ from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection
 from raftctl.planner import actions as do
-from raftctl.planner.group.settings import AUTHORITIES, group_addresses, online_settings, single_primary_mode
+from raftctl.planner.group.settings import (
+    AUTHORITIES,
+    awaited_certificates,
+    group_addresses,
+    online_settings,
+    single_primary_mode,
+)
 
 START_SECONDS: Final = 70.0  # MySQL gives up after 60 s if no member accepts the join
 LEAVE_SECONDS: Final = 20.0
@@ -65,6 +71,8 @@ class GroupActions:
         if read_certificate(self._context.endpoint, known, timeout=CERTIFICATE_SECONDS) != known:
             # Fail early: the settings depend on the certificate, and MySQL would try to join with them for a minute.
             raise MySQLError("the other members do not know the new certificate of this mysqld yet")
+        if awaited := awaited_certificates(state):
+            raise MySQLError(f"the certificate of mysqld on {', '.join(awaited)} is not known yet")
         addresses = group_addresses(state)
         own = addresses.pop(me)
         settings = group.GroupSettings(

@@ -16,6 +16,7 @@ from typing import Final
 
 from raftctl import untrusted_files
 from raftctl.client.api import split_address
+from raftctl.cluster.authorities import usable_authorities
 from raftctl.cluster.names import shortened
 from raftctl.cluster.state import ClusterState, ServerCertificate
 from raftctl.controller.mysqld.context import MysqldContext
@@ -96,8 +97,8 @@ class AuthorityFiles:
             self._keep_for_all(files)
 
     def _keep_for_all(self, files: ServerFiles) -> None:
-        authorities = {server.authority for server in self._certificates().values() if server.authority}
-        joined = b"".join(authority_file(ServerCertificate(b"", authority)) for authority in sorted(authorities))
+        authorities = usable_authorities(self._certificates().values())
+        joined = b"".join(authority_file(ServerCertificate(b"", authority)) for authority in authorities)
         self._keep(files, AUTHORITIES, joined)
 
     def _keep(self, files: ServerFiles, name: str, data: bytes) -> None:

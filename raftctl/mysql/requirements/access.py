@@ -6,6 +6,8 @@ import contextlib
 import ipaddress
 from typing import Final
 
+from raftctl.cluster.authorities import conflict
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.requirements.row import REFUSE, REPAIR, RUN_BOOTSTRAP, WARN, Others, Section, Seen, Server
 
 ROWS: Final = Section("Network, TLS and accounts")
@@ -156,6 +158,54 @@ def _certificate(server: Server, _: Others) -> str | None:
     if server.facts.verifiable or not server.facts.tls:
         return None
     return "replicas cannot verify mysqld's certificate (it has expired, or ssl_ca lacks its issuer)"
+
+
+def _conflicting_authority(server: Server, others: Others) -> str | None:
+    for other in others.servers:
+        if server.role is other.role is MemberRole.DATA and conflict(server.facts.certificate, other.facts.certificate):
+            return f"mysqld's CA differs from {other.name}'s, but has the same name"
+    return None
+
+
+def _joins_verifying_group(server: Server, others: Others) -> bool:
+    """Members read `group_replication_ssl_mode` when they join, and keep that mode while they run."""
+    is_new = not server.is_set_up and server.facts.group is None
+    return is_new and any(
+        other.facts.group is not None
+        and other.value("group_replication_communication_stack") == "MYSQL"
+        and other.value("group_replication_ssl_mode") == "VERIFY_CA"
+        for other in others.servers
+    )
+
+
+@ROWS.row(
+    "group-verification",
+    WARN,
+    "network",
+    engine=Engine.GROUP,
+    compares=True,
+    violated_if="two data members have different CAs with the same name, as MySQL generates them",
+    why="MySQL cannot tell such CAs apart, so the group encrypts its connections but does not verify its members",
+    fix="give all members certificates from one CA (`ssl_ca`, `ssl_cert`, `ssl_key`), and run ALTER INSTANCE RELOAD "
+    "TLS on each. Then restart mysqld on one member at a time",
+)
+def _group_verification(server: Server, others: Others) -> str | None:
+    return None if _joins_verifying_group(server, others) else _conflicting_authority(server, others)
+
+
+@ROWS.row(
+    "certificate-for-group",
+    REFUSE,
+    "network",
+    engine=Engine.GROUP,
+    compares=True,
+    violated_if="a new member has such a CA, and the running group verifies its members",
+    why="MySQL cannot tell such CAs apart, so the running group would reject this member",
+    fix="give it a certificate from that member's CA, and run ALTER INSTANCE RELOAD TLS. If MySQL generated the "
+    "certificates, copy ca.pem, server-cert.pem and server-key.pem from that member's data directory",
+)
+def _certificate_for_group(server: Server, others: Others) -> str | None:
+    return _conflicting_authority(server, others) if _joins_verifying_group(server, others) else None
 
 
 def _tls_versions(server: Server) -> set[str]:

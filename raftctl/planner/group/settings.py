@@ -6,8 +6,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.cluster.authorities import are_verifiable
 from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.state import ClusterState, Member
+from raftctl.cluster.state import ClusterState, Member, Phase
 
 AUTHORITIES: Final = "raftctl-all-members.pem"  # the CA file with which a member verifies the other members
 WEIGHT: Final = 50  # MySQL's default
@@ -34,15 +35,23 @@ def online_settings(state: ClusterState, me: str) -> dict[str, str]:
 
 
 def _verification(state: ClusterState) -> dict[str, str]:
-    """Return the TLS settings. Verification is on only if all certificates are verifiable."""
+    """Return the TLS settings. Verification is on only if one CA file can verify all members."""
     known = [state.certificates[name] for name in state.data_members if name in state.certificates]
-    if len(known) < len(state.data_members):
+    is_possible = are_verifiable(known)
+    if is_possible and len(known) < len(state.data_members):
         return {}
-    is_possible = all(certificate.authority for certificate in known)
     found = {"recovery_ssl_ca": AUTHORITIES if is_possible else ""}
     if not state.xcom_addresses:  # XCOM needs the same mode on all members
         found["ssl_mode"] = "VERIFY_CA" if is_possible else "REQUIRED"
     return found
+
+
+def awaited_certificates(state: ClusterState) -> list[str]:
+    """Return the members whose certificates must be known before a new cluster starts its group.
+
+    MySQL reads `ssl_mode` only when a member starts, so the first member could not correct a wrong guess."""
+    is_new = state.epoch == 1 and state.phase is Phase.PROMOTING
+    return [name for name in state.data_members if is_new and name not in state.certificates]
 
 
 def single_primary_mode(state: ClusterState) -> str:

@@ -12,7 +12,7 @@ from raftctl.cluster.state import ClusterState, Engine, Pause, Phase, ServerCert
 from raftctl.planner import actions as do
 from raftctl.planner.actions import Fence
 from raftctl.planner.group import decide, decide_local, describe, promised_epoch
-from raftctl.planner.group.settings import online_settings
+from raftctl.planner.group.settings import awaited_certificates, online_settings
 from raftctl.planner.plans import LocalContext
 from raftctl.planner.proofs import Proofs
 from raftctl.planner.refusal import Reason
@@ -27,6 +27,7 @@ from tests.support.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.server_certificates import generated
 
 LOST = a_change(Phase.FAILOVER, engine=Engine.GROUP)
 OUTSIDE = a_replica(channel=None)
@@ -307,8 +308,10 @@ def test_a_member_whose_disk_is_full_is_not_to_be_elected() -> None:
         ({"db1": GOOD, "db2": GOOD}, None),
         ({"db1": GOOD, "db2": GOOD, "db3": GOOD}, "VERIFY_CA"),
         ({"db1": GOOD, "db2": EXPIRED, "db3": GOOD}, "REQUIRED"),
+        ({"db1": generated(), "db2": generated(), "db3": generated()}, "REQUIRED"),
+        ({"db1": generated(), "db2": generated()}, "REQUIRED"),
     ],
-    ids=["one is unknown", "good", "one has expired"],
+    ids=["one is unknown", "good", "one has expired", "each has generated its own", "two such are known"],
 )
 def test_members_verify_each_other_while_that_is_possible(
     certificates: dict[str, ServerCertificate], mode: str | None
@@ -318,6 +321,14 @@ def test_members_verify_each_other_while_that_is_possible(
     found = online_settings(state, "db1")
     assert found.get("ssl_mode") == mode
     assert bool(found.get("recovery_ssl_ca")) is (mode == "VERIFY_CA")
+
+
+def test_only_a_new_cluster_waits_for_certificates() -> None:
+    def awaited(**changes: object) -> list[str]:
+        return awaited_certificates(a_state(engine=Engine.GROUP, certificates={"db1": GOOD}, **changes))
+
+    assert awaited(epoch=1, phase=Phase.PROMOTING) == ["db2", "db3"]
+    assert awaited(epoch=1, phase=Phase.STEADY) == awaited(epoch=2, phase=Phase.PROMOTING) == []
 
 
 def test_the_primary_changes_the_mode_of_its_group() -> None:
