@@ -102,8 +102,6 @@ relay_log_purge = 0 | 1
 relay_log_recovery = 0 | 1
 sync_relay_log = 0 | 10000
 sync_source_info = 1 | 10000
-master_info_repository = TABLE | FILE
-relay_log_info_repository = TABLE | FILE
 replica_parallel_workers = 0 | 4 | 8
 replica_parallel_type = LOGICAL_CLOCK
 replica_preserve_commit_order = 0 | 1
@@ -232,6 +230,9 @@ def draw(seed: int, version: tuple[int, int, int], knows: Callable[[str], bool])
         past = Past.EMPTY  # replication would not run
         common.pop(name, None)
         own[odd_one].append((name, _OBSTACLES[name][0]))
+    repository = dice("repository").choice(["TABLE"] * 5 + ["FILE"])
+    common |= dict.fromkeys(("master_info_repository", "relay_log_info_repository"), repository)
+    has_obstacle |= repository == "FILE" and past is Past.REPLICATION and knows("master_info_repository")
     if past is not Past.EMPTY or dice("gtids").random() < 0.5:
         common |= {"gtid_mode": "ON", "enforce_gtid_consistency": "true"}
     semi_sync = ""

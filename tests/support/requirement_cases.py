@@ -139,6 +139,11 @@ CASES = [
     Case("login-delay", _CONTROL),
     Case("host-blocking", {"max_connect_errors": "10", "host_cache_size": "279"}),
     Case("slow-password-hash", {"caching_sha2_password_digest_rounds": "500000"}),
+    Case(
+        "replica-state-in-files",
+        {"relay_log_info_repository": "FILE", "channels": (ReplicationChannel("", "h", 1),)},
+        also=("relay_log_info_repository",),
+    ),
     Case("gtids-in-use", {"gtid_mode": "OFF", "tables": UserTables(1)}, also=("gtid_mode",)),
     Case("gtids-in-use", {"gtid_mode": "OFF", "channels": (ReplicationChannel("", "h", 1),)}, also=("gtid_mode",)),
     Case("other-channels", {"channels": (ReplicationChannel("reports", "h", 1),)}),

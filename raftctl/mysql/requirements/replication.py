@@ -62,6 +62,21 @@ def _delayed_replica(server: Server, _: Others) -> str | None:
     return f"SOURCE_DELAY is {delay} s" if delay else None
 
 
+@ROWS.row(
+    "replica-state-in-files",
+    REFUSE,
+    "settings",
+    violated_if="before bootstrap, a replica has `master_info_repository` or `relay_log_info_repository` = FILE",
+    why="a restart does not convert the files of parallel workers, and a failed bootstrap could not restore the source",
+    fix="run STOP REPLICA; SET GLOBAL master_info_repository = 'TABLE', relay_log_info_repository = 'TABLE'; "
+    "START REPLICA. Remove both options from the option file",
+)
+def _state_in_files(server: Server, _: Others) -> str | None:
+    names = [name for name in ("master_info_repository", "relay_log_info_repository") if server.value(name) == "FILE"]
+    is_replica = bool(server.facts.channels) and not server.is_set_up
+    return f"this replica has {' and '.join(names)} = FILE" if names and is_replica else None
+
+
 def _filters(server: Server) -> set[str]:
     """Return the server's filters as `option = rule`, except those that only ignore a schema without data."""
     replicate = server.facts.replication_filters
