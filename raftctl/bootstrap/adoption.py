@@ -262,6 +262,8 @@ class Adoption:
             with primary.connect() as conn:
                 change_over(conn, primary, self._replicas)
                 by_hand.set_variables(conn, SAFE)
+                if self._cluster.engine is Engine.GROUP:  # the replicas stop acknowledging when they join the group
+                    by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF"})
             self._may_be_formed = True
             for server in self._servers.values():
                 server.is_redirected = True

@@ -228,7 +228,8 @@ def _chosen(
             return not setting.is_default
         if name in ours:  # the server's value may be right only because of raftctl's file
             return not (setting.is_default and setting.accepts(theirs.get(name, setting.value)))
-        return not setting.accepts(state.variables.get(name, setting.value))
+        returns = name in state.dynamic and not setting.accepts(theirs.get(name, setting.value))  # at the next start
+        return returns or not setting.accepts(state.variables.get(name, setting.value))
 
     def lasting(setting: Setting) -> Setting:
         is_theirs = setting.variable in theirs and same(theirs[setting.variable], setting.value)

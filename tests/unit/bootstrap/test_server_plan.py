@@ -117,6 +117,12 @@ def test_safety_overrides_the_dba_and_says_so():
     assert made.unpersist == ("binlog_format",)
 
 
+def test_a_harmful_value_does_not_return_at_the_next_start():
+    server = found(options="slave_exec_mode = IDEMPOTENT", state={"dynamic": frozenset({"replica_exec_mode"})})
+    assert in_force(server)["replica_exec_mode"] == "STRICT"
+    assert "replica_exec_mode" not in in_force(found())
+
+
 def test_the_names_of_log_files_are_kept():
     """With other names, the server would not find them, nor the transactions in them."""
     options = in_force(found(options="log-bin"))
