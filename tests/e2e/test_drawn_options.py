@@ -83,6 +83,9 @@ def test_doctor_names_the_cause_or_everything_works(seed, draw_for_mysqld):
             if shop:
                 assert primary == drawn.primary
                 shop.wait_for_writes()
+            assert not {entry.kind for entry in stage.history()} & {"begin-failover", "fenced"}, stage.story()
+            if drawn.past is Past.REPLICATION:
+                assert not any(hand_made.was_cloned(sql, name) for name in NAMES), stage.story()
         change_primaries_and_rebuild(stage)
         if shop:
             shop.verify(sql, NAMES)

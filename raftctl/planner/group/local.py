@@ -12,7 +12,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import founds_alone
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.actions import (
     Action,
@@ -36,6 +36,7 @@ from raftctl.planner.actions import (
     LeaveGroup,
     LockAccounts,
     Rebuild,
+    StopReceiver,
     UseGroupAccount,
 )
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
@@ -237,7 +238,10 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
         return LocalPlan((Rebuild(primary, "a CLONE did not finish" if context.incomplete else "requested"),))
     if context.unverified:
         return LocalPlan(note="checks the cloned data")
-    if context.proofs.primary_executed is None:
+    if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
+        # Whatever it received after the primary's answer would look errant.
+        return LocalPlan((StopReceiver(),), note=f"leaves {seen.channel.source}")
+    if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
         return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
     errant = seen.holds - (context.proofs.primary_executed | state.required_gtids)
     if errant:

@@ -509,9 +509,18 @@ def test_a_member_whose_data_do_not_fit_is_rebuilt() -> None:
 
 
 def test_a_member_that_was_async_ends_that_replication_before_it_joins() -> None:
-    assert decide_local(STATE, "db3", a_replica(), COMPARED).actions == (do.ForgetSource(),)
-    failed = a_replica(channel=a_channel(applier_error_code=1062))
+    stopped = a_replica(channel=a_channel(receiver="OFF"))
+    assert decide_local(STATE, "db3", stopped, COMPARED).actions == (do.ForgetSource(),)
+    failed = a_replica(channel=a_channel(receiver="OFF", applier_error_code=1062))
     assert isinstance(decide_local(STATE, "db3", failed, COMPARED).actions[0], do.Rebuild)
+
+
+def test_what_a_replica_received_after_the_comparison_is_not_errant() -> None:
+    earlier = Proofs(asked_epoch=STATE.epoch, primary_executed=gtids("A:1"), receiver_epoch=STATE.epoch)
+    context = LocalContext(confirmed=True, lease_valid=False, proofs=earlier)
+    assert decide_local(STATE, "db3", a_replica(), context).actions == (do.StopReceiver(),)
+    stopped = a_replica(channel=a_channel(receiver="OFF"))
+    assert decide_local(STATE, "db3", stopped, context).actions == (do.AskPrimary("db1"),)
 
 
 def test_a_member_that_recovers_leaves_if_its_data_do_not_fit() -> None:
