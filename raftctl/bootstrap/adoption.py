@@ -136,6 +136,7 @@ class Adoption:
         waiting.on_all(change, idle)
         for server in self._replicas:
             if server not in idle:
+                self._require_followers()
                 change(server)
                 if server.plan.restart and server.before.replicates:
                     self._catch_up(server)
@@ -149,6 +150,7 @@ class Adoption:
 
     def _change_primary_early(self) -> None:
         primary = self._primary
+        self._require_followers()
         primary.configure()
         with primary.connect() as conn:
             # A shutdown would confirm the commits that wait for an acknowledgement (rule R8).
@@ -166,8 +168,11 @@ class Adoption:
         primary.reopen()
 
     def _require_followers(self) -> None:
+        """Stop if another tool has failed over meanwhile."""
+        if not self._in_use:
+            return
         for server in self._replicas:
-            if server.before.has_source:
+            if server.before.has_source and (server.is_copy or server.host.name not in self._first.seeds):
                 server.require_follower(self._primary, is_certain=True)
 
     def _wait_for_acknowledgements(self, server: ServerChange) -> None:
@@ -223,7 +228,8 @@ class Adoption:
             return
         self._progress(f"checking that the other members can log in to {primary.name}")
         waiting.on_all(lambda server: prove_login(server.host, source=primary, secrets=secrets), self._replicas)
-        if self._first.seeds:
+        if self._first.seeds and self._primary.before.is_on("read_only"):
+            self._require_followers()
             self._primary.is_switched = True
             formation.accept_writes(own_endpoint(primary, secrets))
         for name in self._first.seeds:  # one by one, because a donor can serve only one CLONE at a time
@@ -253,6 +259,7 @@ class Adoption:
 
     def _hand_over(self) -> None:
         primary = self._primary
+        self._require_followers()
         primary.configure()
 
         waiting.on_all(lambda server: server.step_back(timeout=self._timeout), self._replicas)

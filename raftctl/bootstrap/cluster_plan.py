@@ -69,7 +69,7 @@ def plan_servers(
         except RefusedError as error:
             findings.append(failure(name, "settings", str(error), error.hint))
         else:
-            findings += _findings(plans[name], is_primary=name == primary, is_needed=is_needed)
+            findings += _findings(plans[name], is_primary=name == primary, is_needed=is_needed, is_member=is_member)
             findings += check_apparmor(name, found.service, plans[name].option_file)
     return plans, findings
 
@@ -81,13 +81,14 @@ def _acks(primary: RunState | None) -> int:
     return int(primary.variables["rpl_semi_sync_source_wait_for_replica_count"])
 
 
-def _findings(plan: ServerPlan, *, is_primary: bool, is_needed: bool) -> Iterator[Finding]:
+def _findings(plan: ServerPlan, *, is_primary: bool, is_needed: bool, is_member: bool) -> Iterator[Finding]:
     name = plan.server.host.name
     reasons = "; ".join(f"{change}, so that {change.why}" for change in plan.needs_restart)
     # A member of a running group is known to it under its present name.
     if blocking := [change for change in plan.pending if change.when is When.RESTART and change.name != "report_host"]:
         what = "; ".join(f"{change} needs a restart, so that {change.why}" for change in blocking)
-        yield failure(name, "settings", what, "set this in an option file, and restart mysqld")
+        report = warning if is_member else failure  # it must not keep an upgrade or a repair away
+        yield report(name, "settings", what, "set this in an option file, and restart mysqld")
     elif plan.pending:
         fix = "restart it after your next switchover" if is_primary else "restart it when it suits you"
         yield warning(name, "restart", f"mysqld gets this only at its next start: {reasons}", fix)

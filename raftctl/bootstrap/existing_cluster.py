@@ -92,7 +92,8 @@ def check_members(cluster: ClusterInventory, existing: Mapping[str, Member]) -> 
         raise RefusedError(
             f"the members of the running cluster differ from the inventory: {'; '.join(differences)}",
             reason="members-differ",
-            hint="change the members with `raftctl member`. If all hosts have new addresses, see docs/membership.md. "
+            hint="change the members with `raftctl member`, or give a host its address in the cluster with "
+            "raftctl_address. If all hosts have new addresses, see docs/membership.md. "
             "If the cluster never worked, delete raftctl_dir on its hosts and run `raftctl bootstrap` again",
         )
 

@@ -78,7 +78,9 @@ def give_back(config_path: Path, *, is_primary: bool) -> None:
         except msgspec.DecodeError as error:
             raise UsageError(f"{path} is damaged: {error}", hint="delete it to uninstall without it") from None
     password = load_secrets(config.secrets_file).password(ADMIN_USER)
-    with log_in(Endpoint(user=ADMIN_USER, password=password, unix_socket=config.mysql.socket)) as conn:
+    with log_in(
+        Endpoint(user=ADMIN_USER, password=password, unix_socket=config.mysql.socket, unit=config.services.mysqld_unit)
+    ) as conn:
         variables = by_hand.read_state(conn).variables
         wanted = earlier.variables | (earlier.of_primary if is_primary else {})
         waits = is_primary and earlier.of_primary.get(_ENABLED) == "ON"

@@ -54,6 +54,9 @@ def plan_adoption(
         if found.state is not None and found.state.applier_error and name not in (first.name, *first.seeds):
             what = f"its replication has stopped: {found.state.applier_error}"
             findings.append(failure(name, "data", what, "repair it, or empty this server so that it gets a copy"))
+        if found.mysql is not None and found.mysql.tables is None:  # only raftctl's account could log in
+            fix = "set the password in RAFTCTL_MYSQL_PASSWORD or mysql.admin_password_file"
+            findings.append(failure(name, "mysql", "a new cluster needs the DBA's account, whose login is denied", fix))
         plan = plans.get(name)
         if plan is not None and plan.restart:
             host, variables = plan.server.host, plan.server.state.variables

@@ -25,6 +25,7 @@ from raftctl.mysql.server_config import When
 RESTART_SECONDS: Final = 3600.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
 SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
 _DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start
+_FOR_EVER_MS: Final = 3_600_000  # with such a timeout, a DBA wants no fallback to asynchronous replication
 _STARTS_MAX: Final = 3
 _POLL_SECONDS: Final = 0.1
 _SHOWN_LENGTH_MAX: Final = 1024  # SHOW VARIABLES cuts longer values
@@ -48,7 +49,7 @@ class ServerChange:
         self._is_configured = False
         self.is_redirected = False  # bootstrap or a controller may have changed its source
         self.is_switched = False  # bootstrap or a controller may have changed read_only
-        self._is_down = False  # bootstrap has stopped it, and it has not answered since
+        self.is_down = False  # bootstrap has stopped it, and it has not answered since
         self._has_stepped_back = False
         self._registered: frozenset[str] = frozenset()
         self._accounts: frozenset[tuple[str, str]] = frozenset()
@@ -170,7 +171,7 @@ class ServerChange:
 
     @contextlib.contextmanager
     def _restarted(self) -> Iterator[Connection]:
-        services, self._is_down = services_of(self.host), True
+        services, self.is_down = services_of(self.host), True
         try:
             services.restart(Unit.MYSQLD, timeout=RESTART_SECONDS)
         except HostError as error:
@@ -184,7 +185,7 @@ class ServerChange:
             deadline = min(began + RESTART_SECONDS, last_seen + _DOWN_SECONDS) if len(processes) < _STARTS_MAX else 0.0
             what = f"{self.host.name}: mysqld does not start"
             pause(deadline, what, hint=self._where_to_look(), seconds=_POLL_SECONDS)
-        self._is_down = False
+        self.is_down = False
         with conn:
             yield conn
 
@@ -224,7 +225,7 @@ class ServerChange:
         if self.is_copy:
             return  # the copy needs raftctl's settings, such as gtid_mode
         self._restore_files(lambda file: file.path == self.plan.option_file)
-        if self._is_down:
+        if self.is_down:
             with self._restarted() as conn:
                 closed = {name: "ON" for name in ("read_only", "super_read_only") if self.before.is_on(name)}
                 by_hand.set_variables(conn, closed)
@@ -250,14 +251,19 @@ class ServerChange:
             if self.is_redirected and (self._source is not None or not self.before.has_source):
                 by_hand.set_source(conn, self._source)
             off = {by_hand.SOURCE_SWITCH: "OFF", "rpl_semi_sync_replica_enabled": "OFF"}
-            needed = int(self.before.variables.get("rpl_semi_sync_source_wait_for_replica_count", 1))
-            if self.is_switched and self.before.semi_sync_clients < needed:
-                # Its commits were asynchronous. Those that now wait under raftctl's timeout would wait for ever.
+            if self.is_redirected and self._fell_back():  # commits that wait under raftctl's timeout would never end
                 by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF"})
             by_hand.set_variables(conn, off | self._of_replication(exactly=True))
             if by_hand.read_state(conn).acknowledges != self.before.acknowledges:
                 by_hand.pause_receiver(conn)  # it reads the setting when it connects
             by_hand.resume_replication(conn, self.before)
+
+    def _fell_back(self) -> bool:
+        """Whether the DBA's semi-sync lacked replicas, and gave up waiting for them."""
+        values = self.before.variables
+        is_short = self.before.semi_sync_clients < int(values.get("rpl_semi_sync_source_wait_for_replica_count", 1))
+        is_patient = int(values.get("rpl_semi_sync_source_timeout", 0)) >= _FOR_EVER_MS
+        return is_short and not (is_patient and self.before.is_on("rpl_semi_sync_source_wait_no_replica"))
 
     def has_other_generation(self) -> bool:
         """Whether the old semi-sync plugins have been replaced, and are not back yet."""

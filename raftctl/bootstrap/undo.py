@@ -56,7 +56,11 @@ def put_back(
     if may_be_formed and (primary.host.name in left or 2 * len(left) > len(hosts)):
         advice = f"the controllers of {', '.join(left)} could take over again: run playbooks/uninstall.yml"
         return [*problems, advice, *map(_state, servers)]
-    each(ServerChange.put_options_back, servers)
+    if has_other_primary and primary.is_down:  # with its own options, it would start writable
+        problems.append(f"{primary.host.name} stays down, and keeps raftctl's option file: it starts read-only")
+        each(ServerChange.put_options_back, replicas)
+    else:
+        each(ServerChange.put_options_back, servers)
     each(ServerChange.put_values_back, replicas)
     if not has_other_primary:
         each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them

@@ -77,7 +77,12 @@ def resolve(access: SSHAccess) -> Route:
     agent = one("identityagent", "SSH_AUTH_SOCK")
     if agent == "SSH_AUTH_SOCK" or re.fullmatch(r"\$\w+", agent):
         agent = os.environ.get(agent.removeprefix("$"), "")
-    lists = (*found.get("userknownhostsfile", ()), *found.get("globalknownhostsfile", ()))
+    # People turn the check of host keys off this way. raftctl always checks them, so it needs the usual file.
+    own = [
+        "~/.ssh/known_hosts" if names in ("/dev/null", "none") else names
+        for names in found.get("userknownhostsfile", ())
+    ]
+    lists = (*own, *found.get("globalknownhostsfile", ()))
     known = [name for names in lists for name in re.split(r" +(?=[/~%.])", names)]  # ssh prints no quotes
     if f"{_home()}/.ssh/known_hosts" in known:
         known.append("~/.ssh/known_hosts")  # under $HOME, if that is another directory

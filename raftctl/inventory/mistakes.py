@@ -69,7 +69,7 @@ def misplaced(
                 continue
         except UsageError:
             continue
-        if name in _COMMON_NAMES and section is not None:
+        if name in _COMMON_NAMES:
             doubts.append(f"{' -> '.join(origin.path)} -> {name}: is not under `raftctl:`, so raftctl ignores it")
         else:
             found.append(name)

@@ -188,5 +188,6 @@ ExecStartPre=-+{run} pre-start --config {_argument(layout.config)}
 ExecStop=
 ExecStop=+/bin/sh -c '{stop}' {_argument(layout.config)}
 # A shorter limit could end the switchover with SIGTERM, or kill mysqld while it flushes a large buffer pool.
-TimeoutStopSec=infinity
+# Without any limit, a shutdown that hangs would never end.
+TimeoutStopSec=2h
 """

@@ -34,7 +34,7 @@ from raftctl.mysql import (
 )
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import AfterClone
-from raftctl.mysql.errors import NotVerified, StatementTimeout
+from raftctl.mysql.errors import LockWaitTimeout, NotVerified, StatementTimeout
 from raftctl.mysql.observe import observe
 from raftctl.mysql.profile import EngineProfile, profile_for
 from raftctl.mysql.replication import Source
@@ -138,12 +138,12 @@ class ActionExecutor:
                 semisync.become_source(conn, acks, spare=self._spare(), timeout=seconds)
             case do.LockAccounts(members):
                 accounts.lock_exactly(conn, members, known=self._context.members().keys(), timeout=seconds)
-                self._lift_limits(conn)  # a new primary cannot wait for the next CheckAccounts
+                if accounts.restricts_sessions(conn):  # a new primary cannot wait for the next CheckAccounts
+                    self._lift_limits(conn)
             case do.KeepAccounts():
                 self._keep_accounts(conn, action)
-                self._lift_limits(conn)
             case do.CheckAccounts(members):
-                self._lift_limits(conn)
+                self._try_to_lift_limits(conn)
                 users = accounts.remote_users(dict(members))
                 return tuple(accounts.missing_accounts(conn, users, timeout=ACCOUNTS_SECONDS))
             case do.DisableOfflineMode():
@@ -209,6 +209,15 @@ class ActionExecutor:
         privileges = self._profile.replication_privileges
         accounts.keep_accounts(conn, passwords, locked=action.locked, privileges=privileges, timeout=STATEMENT_SECONDS)
         self._accounts.remember(*made)
+
+    def _try_to_lift_limits(self, conn: Connection) -> None:
+        """Wait only a second for a backup, which must not be ended for this. The next check tries again."""
+        conn.timeout = ACCOUNTS_SECONDS + 1  # account changes wait for locks one second less
+        try:
+            with contextlib.suppress(LockWaitTimeout):
+                self._lift_limits(conn)
+        finally:
+            conn.timeout = STATEMENT_SECONDS
 
     def _lift_limits(self, conn: Connection) -> None:
         """Adapt the accounts if the DBA has set or cleared `init_connect`, or an earlier release created them."""

@@ -212,11 +212,12 @@ def test_a_failure_at_any_step_puts_everything_back(distribution):
         site.require_working()
 
 
-def test_a_failover_by_another_tool_is_not_undone(distribution):
+@pytest.mark.parametrize("moment", ["db3: changing mysqld's settings", "db2: starting the controller"])
+def test_a_failover_by_another_tool_is_not_undone(distribution, moment):
     with site_of(distribution) as site:
 
         def fail_over(step):
-            if step == "db3: changing mysqld's settings":
+            if step == moment:
                 site.sql("db2", "SET GLOBAL super_read_only = ON")
                 executed = site.sql("db2", "SELECT @@gtid_executed")
                 site.sql("db1", f"DO WAIT_FOR_EXECUTED_GTID_SET('{executed}'); STOP REPLICA; RESET REPLICA ALL")

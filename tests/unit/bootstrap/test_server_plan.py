@@ -264,7 +264,7 @@ def test_the_primary_of_a_running_cluster_is_never_restarted():
     server = member(found(performance_schema="OFF"))
     assert (restarted(server, is_formed=True), complaints(server, is_formed=True)) == (
         [],
-        [("db1", Severity.FAIL, "settings")],
+        [("db1", Severity.WARN, "settings")],
     )
 
 

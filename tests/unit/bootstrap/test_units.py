@@ -49,7 +49,7 @@ def test_mysqlds_paths_cannot_add_a_setting() -> None:
 
 def test_nothing_ends_mysqld_before_the_switchover_or_during_its_shutdown() -> None:
     stop = re.findall(r"(?m)^(?:ExecStop|TimeoutStopSec)=.*", units.mysqld_drop_in(LAYOUT, "raftctl"))
-    assert (stop[0], stop[2]) == ("ExecStop=", "TimeoutStopSec=infinity")
+    assert (stop[0], stop[2]) == ("ExecStop=", "TimeoutStopSec=2h")
 
 
 def test_a_unit_that_always_restarts_keeps_doing_so() -> None:
