@@ -15,7 +15,7 @@ from raftctl.bootstrap.change_over import change_over
 from raftctl.bootstrap.existing_group import ExistingGroup
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.primary import FirstPrimary
-from raftctl.bootstrap.seed import attach, catch_up, prove_login, seed
+from raftctl.bootstrap.seed import attach, catch_up, prove_login, seed, trusted_source
 from raftctl.bootstrap.server_change import SAFE, ServerChange
 from raftctl.bootstrap.set_up import install, remove_old_controller, start, start_units
 from raftctl.client import waiting
@@ -29,6 +29,7 @@ from raftctl.member_files.config import Secrets
 from raftctl.mysql import by_hand
 from raftctl.mysql.accounts import is_own, replication_user
 from raftctl.mysql.group import GroupAccount, take_over
+from raftctl.mysql.replication import Source
 from raftctl.secret import Secret
 
 _REACH_SECONDS: Final = 20.0  # a running controller reaches its mysqld and its peers within seconds
@@ -74,6 +75,8 @@ class Adoption:
         }
         self._primary = self._servers[first.name]
         self._replicas = [server for server in self._servers.values() if server is not self._primary]
+        has_replicas = in_use and cluster.engine is not Engine.GROUP
+        self._acknowledging = [one for one in self._replicas if has_replicas and one.host.role is MemberRole.DATA]
         self._may_be_formed = False
         self._is_taken = False  # by the controllers of another bootstrap
 
@@ -199,6 +202,8 @@ class Adoption:
 
         if self._in_use and self._first.group is None:
             formation.create_replication_accounts(self._primary.host, self._cluster, self._secrets)
+        for server in self._acknowledging:
+            formation.announce_login(server.host, self._first.name, self._secrets)
         waiting.on_all(work, self._plans)
         self._progress("waiting for the controllers to elect a leader")
         members = self._cluster.members()
@@ -240,12 +245,9 @@ class Adoption:
         for server in self._replicas:
             if not server.is_copy and not server.before.replicates:
                 self._attach(server)
-        # Commits will wait for these replicas, and each applies its relay log before it changes its account.
-        for server in self._replicas if self._cluster.engine is not Engine.GROUP else ():
-            self._catch_up(server)
 
     def _attach(self, server: ServerChange) -> None:
-        if server.host.role is MemberRole.DATA and self._cluster.engine is not Engine.GROUP:
+        if server in self._acknowledging:
             self._progress(f"{server.host.name}: starting to replicate from {self._primary.host.name}")
             server.is_redirected = True
             attach(server.host, source=self._primary.host, secrets=self._secrets)
@@ -259,15 +261,22 @@ class Adoption:
 
     def _hand_over(self) -> None:
         primary = self._primary
+        logins: dict[ServerChange, Source] = {}
+
+        def prepare(server: ServerChange) -> None:
+            logins[server] = trusted_source(server.host, primary.host, self._secrets)
+
+        waiting.on_all(prepare, self._acknowledging)
+        for server in self._acknowledging:  # each applies its relay log while writes are stopped
+            self._catch_up(server)
         self._require_followers()
         primary.configure()
-
         waiting.on_all(lambda server: server.step_back(timeout=self._timeout), self._replicas)
 
         def while_read_only() -> None:
             # A commit that is under way when the wait point changes would wait at neither.
             with primary.connect() as conn:
-                change_over(conn, primary, self._replicas)
+                change_over(conn, primary, self._replicas, logins=logins)
                 by_hand.set_variables(conn, SAFE)
                 if self._cluster.engine is Engine.GROUP:  # the replicas stop acknowledging when they join the group
                     by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF"})

@@ -1,41 +1,84 @@
-"""Replace the old semi-sync plugins of running servers, while the primary is read-only."""
+"""What bootstrap changes while the primary is read-only: old semi-sync plugins, and the replicas' login."""
 
 from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.client.waiting import on_all
-from raftctl.mysql import by_hand
+from raftctl.errors import RefusedError
+from raftctl.mysql import by_hand, replication
 from raftctl.mysql.client import Connection
+from raftctl.mysql.observe import observe
+from raftctl.mysql.replication import Source
 
 _HEAD_START_SECONDS: Final = 0.02
+_STEP_SECONDS: Final = 10.0  # writes are stopped meanwhile
+_ACKNOWLEDGING: Final = {"sync_relay_log": "1", "rpl_semi_sync_replica_enabled": "ON"}
 
 
 def change_over(
-    conn: Connection, primary: ServerChange, replicas: Sequence[ServerChange], *, back: bool = False
+    conn: Connection,
+    primary: ServerChange,
+    replicas: Sequence[ServerChange],
+    *,
+    back: bool = False,
+    logins: Mapping[ServerChange, Source] | None = None,
 ) -> None:
-    """Replace the plugins on each server that still has the other generation.
+    """Replace the semi-sync plugins on each server that has the other generation. Raises RaftctlError.
 
     `conn` is the primary's. It must be read-only, and no commit may be waiting. Afterwards semi-sync has its earlier
-    values and the receivers run again, so no write is less safe than before."""
+    values and the receivers run again, so no write is less safe than before.
+
+    The replicas in `logins` also connect anew, and acknowledge. Then the primary's semi-sync may be left off: its
+    controller switches it on before it opens the server."""
+    logins = logins or {}
     due = [one for one in (primary, *replicas) if one.plan.replaces_plugins and one.has_other_generation() == back]
     due = [one for one in due if not one.is_copy]
-    if not due:
+    if not due and not logins:
         return
-    paused = [one for one in replicas if one in due or (primary in due and not one.is_copy)]
+    paused = [one for one in replicas if one in due or one in logins or (primary in due and not one.is_copy)]
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(1) as background:
         connections = {one: stack.enter_context(one.connect()) for one in paused} | {primary: conn}
-        # mysqld's thread for acknowledgements looks up once a second, or when a replica hangs up. So tell it first.
-        off = {by_hand.SOURCE_SWITCH: "OFF"} if primary in due else {}
+        # After a replica has hung up, mysqld's thread for acknowledgements sleeps for a second. So end that thread: it
+        # notices this request when the first replica hangs up.
+        off = {by_hand.SOURCE_SWITCH: "OFF"} if primary in due or logins else {}
         switching = background.submit(by_hand.set_variables, conn, off)
         time.sleep(_HEAD_START_SECONDS)
         on_all(lambda one: by_hand.pause_receiver(connections[one]), paused)
         switching.result()
         by_hand.pause_receiver(conn)
         on_all(lambda one: one.replace_plugins(connections[one], back=back), due)
-        on_all(lambda one: by_hand.resume_replication(connections[one], one.before), [*paused, primary])
+
+        def resume(server: ServerChange) -> None:
+            if server in logins:
+                server.is_redirected = True
+                _log_in_anew(connections[server], logins[server], server.host.name)
+            else:
+                by_hand.resume_replication(connections[server], server.before)
+
+        on_all(resume, [*paused, primary])
+        users = {login.user for login in logins.values()}
+        conn.wait_until("the replicas", lambda: not users or users <= {*observe(conn).receivers}, _STEP_SECONDS)
+
+
+def _log_in_anew(conn: Connection, source: Source, name: str) -> None:
+    # With an empty relay log, all that this replica has is on disk before it acknowledges (rules R2, R5).
+    replication.wait_applied(conn, replication.unapplied(conn), timeout=_STEP_SECONDS)
+    replication.point_to(conn, source, timeout=_STEP_SECONDS)
+    by_hand.set_variables(conn, _ACKNOWLEDGING)
+    replication.start_receiver(conn, timeout=_STEP_SECONDS)
+    replication.start_applier(conn, timeout=_STEP_SECONDS)
+
+    def is_connected() -> bool:
+        channel = observe(conn).channel
+        if channel is not None and channel.receiver_error:
+            what = f"{name} cannot replicate with raftctl's account: {channel.receiver_error}"
+            raise RefusedError(what, reason="no-login", hint="see the error logs of both servers")
+        return replication.receiver_state(conn) == "ON"
+
+    conn.wait_until("the receiver to connect", is_connected, _STEP_SECONDS)

@@ -18,14 +18,14 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
 from raftctl.cluster.status import build_status
 from raftctl.cluster.status_model import ClusterStatus, IssueCode
-from raftctl.controller.mysqld.executor import accounts_mark
+from raftctl.controller.mysqld.executor import accounts_mark, login_mark
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import variables
-from raftctl.mysql.accounts import keep_accounts, remote_users
+from raftctl.mysql.accounts import keep_accounts, remote_users, replication_user
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
@@ -80,6 +80,14 @@ def create_replication_accounts(host: InventoryHost, cluster: ClusterInventory, 
         privileges = profile_for(cluster.engine).replication_privileges
         keep_accounts(conn, passwords, privileges=privileges, timeout=CALL_SECONDS)
         name, content = accounts_mark(variables.read(conn, "server_uuid"), passwords)
+    reach(host).write_file(f"{HostLayout(host.directory).state}/{name}", content, mode=0o600)
+
+
+def announce_login(host: InventoryHost, source: str, secrets: Secrets) -> None:
+    """Tell the host's controller, before it starts, that bootstrap will give the replica its login. Raises HostError.
+
+    The controller would otherwise connect it again, while commits wait for it."""
+    name, content = login_mark(secrets.password(replication_user(host.name)), source)
     reach(host).write_file(f"{HostLayout(host.directory).state}/{name}", content, mode=0o600)
 
 

@@ -49,7 +49,7 @@ def attach(host: InventoryHost, *, source: InventoryHost, secrets: Secrets) -> N
         if left := replication.unapplied(conn):
             replication.start_applier(conn, timeout=CALL_SECONDS)
             replication.wait_applied(conn, left, timeout=RESTART_SECONDS_MAX)
-        replication.point_to(conn, _source(host, source, secrets), timeout=CALL_SECONDS)
+        replication.point_to(conn, trusted_source(host, source, secrets), timeout=CALL_SECONDS)
         replication.start_receiver(conn, timeout=CALL_SECONDS)
         replication.start_applier(conn, timeout=CALL_SECONDS)
 
@@ -84,7 +84,7 @@ def catch_up(
         time.sleep(0.02)
 
 
-def _source(host: InventoryHost, source: InventoryHost, secrets: Secrets) -> Source:
+def trusted_source(host: InventoryHost, source: InventoryHost, secrets: Secrets) -> Source:
     """Return how the host logs in to `source`, and make its mysqld trust that server's certificate."""
     user = replication_user(host.name)
     certificate = read_certificate(own_endpoint(source, secrets), None, timeout=CALL_SECONDS)
@@ -99,7 +99,7 @@ def _source(host: InventoryHost, source: InventoryHost, secrets: Secrets) -> Sou
 
 def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progress: Callable[[str], None]) -> None:
     """Replace the host's data with a copy of `donor`'s. Raises RaftctlError."""
-    endpoint, source = own_endpoint(host, secrets), _source(host, donor, secrets)
+    endpoint, source = own_endpoint(host, secrets), trusted_source(host, donor, secrets)
     done = threading.Event()
     reporter = threading.Thread(target=_report, args=(host.name, endpoint, done, progress), daemon=True)
     with log_in(endpoint) as conn:

@@ -134,7 +134,9 @@ def inventory_from(tree: GroupTree, path: Path) -> Inventory:
         clusters[name], doubts = _checked_cluster(name, tree, path)
         warnings += doubts
     relations.check(clusters)
-    return Inventory(path=path, clusters=clusters, warnings=tuple(dict.fromkeys([*tree.warnings, *warnings])))
+    unique = tuple(dict.fromkeys([*tree.warnings, *warnings]))
+    clusters = {name: msgspec.structs.replace(cluster, warnings=unique) for name, cluster in clusters.items()}
+    return Inventory(path=path, clusters=clusters, warnings=unique)
 
 
 def _checked_cluster(name: str, tree: GroupTree, path: Path) -> tuple[ClusterInventory, list[str]]:

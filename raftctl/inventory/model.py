@@ -124,6 +124,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     monitoring: bool
     admin: AdminLogin
     hooks: dict[str, str]
+    warnings: tuple[str, ...] = ()  # about the inventory that it is from
 
     @property
     def credentials(self) -> Path:

@@ -44,6 +44,7 @@ def check_cluster(
         findings += _host(host, facts[host.name], secrets, repairs=repairs)
     findings += _servers(cluster, facts, repairs=repairs, members=members)
     findings += check_hosts({host.name: facts[host.name] for host in cluster.hosts})
+    findings += [warning(cluster.name, "inventory", text, "see `raftctl inventory`") for text in cluster.warnings]
     if even := even_number(len(cluster.hosts)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
         findings.append(warning(cluster.name, "voters", even, fix))

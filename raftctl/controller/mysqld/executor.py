@@ -15,7 +15,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
-from raftctl.controller.mysqld.server_certificates import AuthorityFiles
+from raftctl.controller.mysqld.server_certificates import AuthorityFiles, authority_name
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import StillExiting
@@ -54,6 +54,7 @@ FLUSH_SECONDS: Final = 1.0
 ACCOUNTS_SECONDS: Final = 1.0
 START_SECONDS: Final = 5.0
 CLONE_SECONDS: Final = 24 * 3600.0
+_SOURCE_LOGIN: Final = "source-login"
 _ACCOUNTS_MADE: Final = "accounts-made"
 _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group, one file has the CAs of all members
 
@@ -80,7 +81,7 @@ class ActionExecutor:
         self._kill_mysqld = kill
         self._conn: Connection | None = None
         self._group = GroupActions(context, authorities)
-        self._login = Remembered(context.directory / "source-login")
+        self._login = Remembered(context.directory / _SOURCE_LOGIN)
         self._limits = Remembered(context.directory / "limits-lifted")
         self._accounts = Remembered(context.directory / _ACCOUNTS_MADE)
         self._killed = Remembered(context.directory / "killed-in-group")
@@ -343,6 +344,11 @@ def _accounts_made(server_uuid: str, passwords: Mapping[str, Secret]) -> tuple[s
 def accounts_mark(server_uuid: str, passwords: Mapping[str, Secret]) -> tuple[str, bytes]:
     """Return name and content of the file that tells a starting controller that these accounts are made."""
     return _ACCOUNTS_MADE, _digest(_accounts_made(server_uuid, passwords)).encode()
+
+
+def login_mark(password: Secret, source: str) -> tuple[str, bytes]:
+    """Return name and content of the file that tells a starting controller that replication has raftctl's login."""
+    return _SOURCE_LOGIN, _digest((password.reveal(), authority_name(source))).encode()
 
 
 def _digest(values: tuple[str, ...]) -> str:

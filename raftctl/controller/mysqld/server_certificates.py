@@ -55,7 +55,7 @@ class AuthorityFiles:
         server = self._certificates().get(member)
         if server is None:
             return None
-        return _name(member) if server.authority else ""
+        return authority_name(member) if server.authority else ""
 
     def file_for(self, member: str) -> str:
         """Write the CA file that verifies the mysqld of `member`, and return the file's name.
@@ -71,10 +71,10 @@ class AuthorityFiles:
         if files is None:
             raise MySQLError("mysqld's data directory is not known yet")
         try:
-            self._keep(files, _name(member), authority_file(server))
+            self._keep(files, authority_name(member), authority_file(server))
         except OSError as error:
             raise MySQLError(f"cannot write the certificate of {member}: {error}") from None
-        return _name(member)
+        return authority_name(member)
 
     def file_for_all(self) -> str:
         """Write one CA file for the mysqlds of all members. Return its name. Raises MySQLError."""
@@ -92,7 +92,7 @@ class AuthorityFiles:
         files = self._own()
         for member, server in self._certificates().items():
             if files is not None and server.authority:
-                self._keep(files, _name(member), authority_file(server))
+                self._keep(files, authority_name(member), authority_file(server))
         if files is not None and _identity(Path(files.datadir, AUTHORITIES)) != (0, 0):  # only a MySQL group needs it
             self._keep_for_all(files)
 
@@ -183,7 +183,7 @@ class CertificateWatch:
         return read_certificate(self._context.endpoint, known, timeout=_CALL_SECONDS)
 
 
-def _name(member: str) -> str:
+def authority_name(member: str) -> str:
     return f"raftctl-{shortened(member, 64)}.pem"
 
 

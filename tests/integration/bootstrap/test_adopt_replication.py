@@ -8,6 +8,7 @@ import socket
 
 import pytest
 
+from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import failures
 from raftctl.bootstrap.give_back import give_back
 from raftctl.bootstrap.run import bootstrap, examine
@@ -169,7 +170,7 @@ def test_a_primary_that_must_be_restarted_is_announced_and_opened_again(distribu
 
 
 @pytest.mark.timeout(900)
-def test_a_failure_at_any_step_puts_everything_back(distribution):
+def test_a_failure_at_any_step_puts_everything_back(distribution, monkeypatch):
     with site_of(distribution) as site, contextlib.ExitStack() as taken:
         before, pid = site.snapshot(), mysqld_pid(site.sandbox, "db2")
 
@@ -189,12 +190,24 @@ def test_a_failure_at_any_step_puts_everything_back(distribution):
         assert (type(error), "db1: read-only, replicates" in error.__notes__) == (HostError, True)
         taken.close()
 
-        def refuse_replicas(step):  # after the logins were proven
-            if step.startswith("initializing "):
-                accounts = "raftctl_repl_db1@'127.0.0.1', raftctl_repl_db3@'127.0.0.1'"
-                site.sql("db2", f"SET sql_log_bin = 0; CREATE USER {accounts} ACCOUNT LOCK")
+        def refuse_replicas():
+            accounts = "raftctl_repl_db1@'127.0.0.1', raftctl_repl_db3@'127.0.0.1'"
+            opened = "SET @was = @@super_read_only; SET GLOBAL super_read_only = OFF; SET sql_log_bin = 0"
+            site.sql("db2", f"{opened}; CREATE USER {accounts} ACCOUNT LOCK; SET GLOBAL super_read_only = @was")
 
-        assert "db2: accepts writes" in fails(refuse_replicas, timeout=12).__notes__
+        error = fails(lambda step: step.startswith("initializing ") and refuse_replicas())  # after the logins' proof
+        assert (error.reason, "db2: accepts writes" in error.__notes__) == ("no-login", True)
+
+        def initialize_and_lose_the_replicas(*arguments, real=formation.initialize, **options):
+            real(*arguments, **options)
+            refuse_replicas()
+            dumps = site.sql("db2", "SELECT id FROM performance_schema.processlist WHERE user LIKE 'raftctl_repl%'")
+            site.sql("db2", ";".join(f"KILL {number}" for number in dumps.split()))
+            wait_until(lambda: hand_made.acknowledging(site.sql, "db2") == 0, what="commits that wait")
+
+        with monkeypatch.context() as patch:
+            patch.setattr(formation, "initialize", initialize_and_lose_the_replicas)
+            assert "db2: accepts writes" in fails(lambda _: None, timeout=12).__notes__
 
         failed, last = [], "initializing the cluster with db2 as primary"
         while last not in failed:

@@ -72,6 +72,12 @@ def test_a_mysql_group_needs_a_communication_stack_that_accounts_can_lock() -> N
         assert [finding.check for finding in found] == ["version"] * fails
 
 
+def test_a_doubt_about_the_inventory_is_a_warning() -> None:
+    cluster = parse_inventory(b"orders: {vars: {raftctl: , mysql: {port: 3307}}, hosts: {db1: }}").cluster()
+    found = check_cluster(cluster, {"db1": HostFacts(name="db1", mysql=a_mysql_facts(1))}, SECRETS)
+    assert [finding.severity for finding in found if finding.check == "inventory"] == [Severity.WARN]
+
+
 def test_good_hosts_pass_every_check() -> None:
     found = findings()
     assert {finding.severity for finding in found} == {Severity.PASS}

@@ -230,7 +230,6 @@ def with_variables(tmp_path: Path, variables: str) -> Inventory:
     ("variables", "message"),
     [
         ("raftctl:\nengine: group\nfailover: {automatic: false}", "engine and failover must be under `raftctl:`"),
-        ("raftctl:\nmysql: {port: 3307}", "mysql must be under `raftctl:`"),
         ("raftctl: {engine: group}\ndurability_policy: available", "durability_policy must be under `raftctl:`"),
         ("raftctl:\nraftclt_role: witness", "raftclt_role: is not a setting"),
         ("raftctl:\nraftctl.engine: group", "raftctl.engine: is not a setting"),
@@ -253,8 +252,9 @@ def test_a_setting_is_never_lost_silently(tmp_path: Path, variables: str, messag
 @pytest.mark.parametrize(
     "variable", ["ansible_usr: a", "ansible_password: a", "mysql: {port: 1}", "role: witness", "raftctl_zone: 'a # b'"]
 )
-def test_a_doubtful_variable_is_a_warning(tmp_path: Path, variable: str) -> None:
-    (warning,) = with_variables(tmp_path, f"raftctl: {{}}\nansible_become_user: root\n{variable}").warnings
+@pytest.mark.parametrize("section", ["", "{}"])
+def test_a_doubtful_variable_is_a_warning(tmp_path: Path, variable: str, section: str) -> None:
+    (warning,) = with_variables(tmp_path, f"raftctl: {section}\nansible_become_user: root\n{variable}").warnings
     assert warning.startswith(f"orders -> vars -> {variable.partition(':')[0]}: ")
 
 
