@@ -37,6 +37,7 @@ from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.rolling import change_in_turn
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
 from raftctl.bootstrap.server_change import ServerChange
+from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import PreflightError, install, remove_old_controller, start
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
@@ -185,7 +186,7 @@ class _Bootstrap:
         for plan in sorted(plans, key=lambda plan: first is not None and plan.host.name == first.name):
             self._note(plan.changes)
         if first is not None:
-            self._note_first(first, facts)
+            self._note_first(first, servers[first.name] if is_in_use(facts, first) else None)
         if self._report.dry_run:
             self._report.primary = first.name if first else state.primary or "" if state else ""
             return self._report
@@ -335,14 +336,16 @@ class _Bootstrap:
                 server.restart(is_managed=True)
                 waiting.wait_for_member(api, plan.host.member, timeout=self._timeout, problem=_restart_pending)
 
-    def _note_first(self, first: FirstPrimary, facts: Mapping[str, HostFacts]) -> None:
+    def _note_first(self, first: FirstPrimary, in_use: ServerPlan | None) -> None:
+        """`in_use`: the plan for the first primary, if applications may depend on it."""
         self._note(f"{name}: GTIDs from its installation deleted" for name in first.resets)
         self._note(f"{name}: data replaced by a copy of {first.name}'s" for name in first.seeds)
-        state, acks = (
-            facts[first.name].state,
-            durability.required_acks(self._cluster.settings, data_names(self._cluster.hosts)),
-        )
-        if is_in_use(facts, first) and first.group is None and state is not None:
+        if in_use is not None and in_use.restart:
+            reasons = "; ".join(f"{one}, so that {one.why}" for one in in_use.changes if one.when is When.RESTART)
+            self._note([f"{first.name}: its restart disconnects the applications, but cannot wait: {reasons}"])
+        if in_use is not None and first.group is None:
+            state = in_use.server.state
+            acks = durability.required_acks(self._cluster.settings, data_names(self._cluster.hosts))
             self._note([f"{first.name}: read-only for a moment; then the replicas use raftctl's account and TLS"])
             waits = state.variables[_ACKS] if state.is_on("rpl_semi_sync_source_enabled") else "0"
             self._note([f"{first.name}: {_ACKS}: {waits} -> {acks}"] if waits != str(acks) else [])

@@ -157,8 +157,9 @@ def test_the_only_replica_that_acknowledges_is_not_restarted(distribution):
 
 def test_a_primary_that_must_be_restarted_is_announced_and_opened_again(distribution):
     with site_of(distribution, OptionFile("[mysqld]\nperformance_schema = OFF\n", "db2")) as site:
-        warnings = bootstrap(site.cluster, dry_run=True).warnings
-        assert ("db2", "restart") in [(found.host, found.check) for found in warnings]
+        planned = bootstrap(site.cluster, dry_run=True)
+        assert ("db2", "restart") in [(found.host, found.check) for found in planned.warnings]
+        assert any("cannot wait: performance_schema: OFF -> ON" in line for line in planned.changed)
 
         def write_before_the_controllers_start(step):
             if step == "waiting for the controllers to elect a leader":
