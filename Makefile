@@ -12,7 +12,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 CHECKED := raftctl tests docs
 
-.PHONY: help demo test test-all lint types unit search quick core integration server long simulate mutants \
+.PHONY: help demo test test-all lint types unit search quick core integration server older long simulate mutants \
   bench bench-raft bench-hogs chaos docs reference pictures lock release add-release clean
 
 help: ## list the targets
@@ -46,7 +46,14 @@ demo: $(READY) ## a cluster on this machine that survives its primary
 
 test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, some on real MySQL and real clusters
 
-test-all: test docs search integration ## `make test`, the documentation, then the others that this machine can run, except those marked `long`
+test-all: older test docs search integration ## `make test`, the documentation, then the others that this machine can run, except those marked `long`
+
+older: ## fetch MySQL 8.0 and Python 3.6 with micromamba; without them, two tests are skipped
+ifneq ($(shell command -v micromamba),)
+	$(MAKE) --silent server MYSQL=8.0
+	test -x build/python-3.6/bin/python \
+	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/python-3.6 --override-channels --channel conda-forge python=3.6
+endif
 
 lint: $(READY) ## style and common mistakes
 	$(BIN)/ruff check $(CHECKED)
@@ -75,8 +82,6 @@ core: $(READY) ## failovers of both engines; bootstrap, upgrade and migration; n
 	$(ON_CLUSTERS) -m core
 
 integration: $(READY) ## `make core`, and all other tests on real MySQL, processes and networks; needs root and a Docker engine
-	@# One test has hosts with MySQL 8.0.
-	@! command -v micromamba >/dev/null || $(MAKE) --silent server MYSQL=8.0
 	$(ON_CLUSTERS) -m 'not fast and not quick and not long'
 
 long: $(READY) ## what the tests above leave out because it takes long; needs root and a Docker engine

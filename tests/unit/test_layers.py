@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import functools
 import graphlib
 import re
 from collections.abc import Iterator
@@ -115,8 +116,13 @@ def room(path: Path) -> str:
     return "old_names" if path == OLD_NAMES else path.relative_to(PACKAGE).parts[0].removesuffix(".py")
 
 
+@functools.cache
+def nodes(path: Path) -> tuple[ast.AST, ...]:
+    return tuple(ast.walk(ast.parse(path.read_text())))
+
+
 def imports(path: Path) -> Iterator[str]:
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in nodes(path):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -182,7 +188,7 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
 
 def uses_of(attributes: set[str]) -> Iterator[tuple[Path, ast.Attribute]]:
     for path in modules():
-        for node in ast.walk(ast.parse(path.read_text())):
+        for node in nodes(path):
             if isinstance(node, ast.Attribute) and node.attr in attributes:
                 yield path, node
 
@@ -204,7 +210,7 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
     for path in modules():
         if room(path) == "sandbox" or path == PACKAGE / "hosts/held_process.py":
             continue
-        for node in ast.walk(ast.parse(path.read_text())):
+        for node in nodes(path):
             if not isinstance(node, ast.Call):
                 continue
             # `partial(services.kill, unit)` counts, too

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import socket
 
 import pytest
@@ -25,6 +26,8 @@ from tests.support.stage import start_servers
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql
+# CI has time for it once, and 8.0 is where DBAs have the old plugins.
+quick_on_8_0 = pytest.mark.quick if os.environ.get("RAFTCTL_TEST_MYSQL") == "8.0" else lambda test: test
 
 VARIABLES = (
     "'server_id', 'read_only', 'super_read_only', 'offline_mode', 'sync_binlog', 'sync_relay_log', 'binlog_format',"
@@ -92,7 +95,7 @@ def pending(site):
     return {row["name"]: row["mysql"]["restart_pending"] for row in site.status()["members"] if row["mysql"]}
 
 
-@pytest.mark.quick
+@quick_on_8_0
 def test_it_is_adopted_without_harm(distribution, record_property):
     with site_of(distribution) as site:
         pids, logs = {name: mysqld_pid(site.sandbox, name) for name in site.names}, site.first_binary_logs()

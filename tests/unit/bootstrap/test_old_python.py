@@ -25,7 +25,8 @@ from raftctl.hosts.local import LocalHost
 from raftctl.hosts.locate import survey
 from raftctl.inventory.load import parse_inventory
 
-OLD = os.environ.get("RAFTCTL_TEST_PYTHON_3_6")
+FETCHED = Path(__file__).resolve().parents[3] / "build" / "python-3.6" / "bin" / "python"
+OLD = os.environ.get("RAFTCTL_TEST_PYTHON_3_6") or shutil.which(FETCHED)
 NEWER = re.compile(
     r"\b(capture_output|text|missing_ok|user|group|extra_groups|dirs_exist_ok)=|__future__|shlex\.join|nullcontext"
     r"|\.(removeprefix|removesuffix|isascii|is_relative_to|fromisoformat|time_ns|pidfd_open|create_server)\("
@@ -60,7 +61,7 @@ def test_a_script_uses_nothing_newer(name: str) -> None:
     assert not any(isinstance(node, ast.NamedExpr) for node in ast.walk(tree))
 
 
-@pytest.mark.skipif(not OLD, reason="no Python 3.6: set RAFTCTL_TEST_PYTHON_3_6")
+@pytest.mark.skipif(not OLD, reason="no Python 3.6: run `make older`, or set RAFTCTL_TEST_PYTHON_3_6")
 def test_they_run_with_a_real_one(tmp_path: Path) -> None:
     machine = LocalHost("db1", python=OLD)
     for script in SCRIPTS.values():
