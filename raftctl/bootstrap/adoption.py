@@ -7,11 +7,13 @@ proven what the controllers need. If a step fails, `undo.put_back` restores the 
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from raftctl.bootstrap import formation, give_back, undo
-from raftctl.bootstrap.change_over import change_over
+from raftctl.bootstrap.change_over import change_over, connected
 from raftctl.bootstrap.existing_group import ExistingGroup
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.primary import FirstPrimary
@@ -33,6 +35,7 @@ from raftctl.mysql.replication import Source
 from raftctl.secret import Secret
 
 _REACH_SECONDS: Final = 20.0  # a running controller reaches its mysqld and its peers within seconds
+_REPORT_SECONDS: Final = 1.0
 _OPEN_SECONDS: Final = 30.0  # the longest that writes stay stopped before bootstrap gives the servers back
 
 
@@ -95,8 +98,7 @@ class Adoption:
             if not self._is_taken:
                 self._put_back(error)
             raise
-        if self._in_use and self._cluster.engine is not Engine.GROUP:
-            self._require_writes()
+        self.require_writes()
 
     def _put_back(self, error: BaseException) -> None:
         with contextlib.suppress(Exception):  # for example a closed terminal
@@ -155,10 +157,10 @@ class Adoption:
         primary = self._primary
         self._require_followers()
         primary.configure()
-        with primary.connect() as conn:
+        with connected(self._servers.values()) as connections:
             # A shutdown would confirm the commits that wait for an acknowledgement (rule R8).
-            primary.close(conn, timeout=self._timeout)
-            change_over(conn, primary, self._replicas)
+            primary.close(connections[primary], timeout=self._timeout)
+            change_over(connections, primary, self._replicas)
         if primary.plan.restart:
             primary.restart()
             for server in self._replicas:  # they would wait for their SOURCE_CONNECT_RETRY
@@ -274,31 +276,33 @@ class Adoption:
         waiting.on_all(lambda server: server.step_back(timeout=self._timeout), self._replicas)
 
         def while_read_only() -> None:
+            change_over(connections, primary, self._replicas, logins=logins)
             # A commit that is under way when the wait point changes would wait at neither.
-            with primary.connect() as conn:
-                change_over(conn, primary, self._replicas, logins=logins)
-                by_hand.set_variables(conn, SAFE)
-                if self._cluster.engine is Engine.GROUP:  # the replicas stop acknowledging when they join the group
-                    by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF"})
+            by_hand.set_variables(connections[primary], SAFE)
+            if self._cluster.engine is Engine.GROUP:  # the replicas stop acknowledging when they join the group
+                by_hand.set_variables(connections[primary], {by_hand.SOURCE_SWITCH: "OFF"})
             self._may_be_formed = True
             for server in self._servers.values():
                 server.is_redirected = True
 
         self._progress(f"initializing the cluster with {primary.host.name} as primary")
         self._require_followers()
-        primary.is_switched = True
-        formation.initialize(
-            self._api,
-            self._cluster,
-            primary=primary.host.name,
-            endpoint=own_endpoint(primary.host, self._secrets),
-            by=self._by,
-            timeout=min(self._timeout, _OPEN_SECONDS) if self._in_use else self._timeout,
-            while_read_only=while_read_only,
-        )
+        with connected(self._servers.values()) as connections:
+            primary.is_switched = True
+            formation.initialize(
+                self._api,
+                self._cluster,
+                primary=primary.host.name,
+                endpoint=own_endpoint(primary.host, self._secrets),
+                by=self._by,
+                timeout=min(self._timeout, _OPEN_SECONDS) if self._in_use else self._timeout,
+                while_read_only=while_read_only,
+            )
 
-    def _require_writes(self) -> None:
-        """Give the servers back if the controllers do not get writes going."""
+    def require_writes(self) -> None:
+        """After `run`: give the servers back if the controllers do not keep writes going. Raises RaftctlError then."""
+        if not self._in_use or self._cluster.engine is Engine.GROUP:
+            return
 
         def problem(facts: MemberFacts) -> str:
             seen, acks = facts.report.observation, facts.state.source_acks
@@ -310,7 +314,11 @@ class Adoption:
             return f"{replicas} replicas acknowledge its commits, but {acks} must" if replicas < acks else ""
 
         host, wait = self._primary.host, min(self._timeout, _OPEN_SECONDS)
-        if last := waiting.wait_for_member(self._api, host.member, timeout=wait, problem=problem):
+        works = partial(waiting.wait_for_member, self._api, host.member, timeout=wait, problem=problem)
+        if not (last := works()):
+            time.sleep(_REPORT_SECONDS)  # that report may be from before the replicas were lost
+            last = works()
+        if last:
             hint = "see `journalctl -u raftctl-controller` on the hosts"
             error = RaftctlError(f"{host.name}: {wait:g} s after the controllers took over: {last}", hint=hint)
             self._put_back(error)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
@@ -21,8 +21,15 @@ _STEP_SECONDS: Final = 10.0  # writes are stopped meanwhile
 _ACKNOWLEDGING: Final = {"sync_relay_log": "1", "rpl_semi_sync_replica_enabled": "ON"}
 
 
+@contextlib.contextmanager
+def connected(servers: Iterable[ServerChange]) -> Iterator[dict[ServerChange, Connection]]:
+    """Log in to the servers. Through SSH that takes long, so do it before writes stop."""
+    with contextlib.ExitStack() as stack:
+        yield {server: stack.enter_context(server.connect()) for server in servers}
+
+
 def change_over(
-    conn: Connection,
+    connections: Mapping[ServerChange, Connection],
     primary: ServerChange,
     replicas: Sequence[ServerChange],
     *,
@@ -31,19 +38,18 @@ def change_over(
 ) -> None:
     """Replace the semi-sync plugins on each server that has the other generation. Raises RaftctlError.
 
-    `conn` is the primary's. It must be read-only, and no commit may be waiting. Afterwards semi-sync has its earlier
+    The primary must be read-only, and no commit may be waiting. Afterwards semi-sync has its earlier
     values and the receivers run again, so no write is less safe than before.
 
     The replicas in `logins` also connect anew, and acknowledge. Then the primary's semi-sync may be left off: its
     controller switches it on before it opens the server."""
-    logins = logins or {}
-    due = [one for one in (primary, *replicas) if one.plan.replaces_plugins and one.has_other_generation() == back]
-    due = [one for one in due if not one.is_copy]
+    logins, conn = logins or {}, connections[primary]
+    due = [one for one in (primary, *replicas) if one.plan.replaces_plugins and not one.is_copy]
+    due = [one for one in due if (one.before.plugins <= by_hand.loaded_plugins(connections[one])) != back]
     if not due and not logins:
         return
     paused = [one for one in replicas if one in due or one in logins or (primary in due and not one.is_copy)]
-    with contextlib.ExitStack() as stack, ThreadPoolExecutor(1) as background:
-        connections = {one: stack.enter_context(one.connect()) for one in paused} | {primary: conn}
+    with ThreadPoolExecutor(1) as background:
         # After a replica has hung up, mysqld's thread for acknowledgements sleeps for a second. So end that thread: it
         # notices this request when the first replica hangs up.
         off = {by_hand.SOURCE_SWITCH: "OFF"} if primary in due or logins else {}

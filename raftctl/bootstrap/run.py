@@ -193,10 +193,11 @@ class _Bootstrap:
         if self._new_files:
             self._progress(f"writing credentials to {self._cluster.credentials}")
             own_files.save(self._cluster.credentials, self._new_files)
+        adoption = None
         if first is None:
             self._update(plans, members, new=[found.name for found in new])
         else:
-            Adoption(
+            adoption = Adoption(
                 self._cluster,
                 plans,
                 first,
@@ -207,9 +208,15 @@ class _Bootstrap:
                 progress=self._progress,
                 by=self._by,
                 timeout=self._timeout,
-            ).run()
+            )
+            adoption.run()
         self._progress("waiting until the cluster is healthy")
-        self._report.primary = self._healthy(members).primary or ""
+        try:
+            self._report.primary = self._healthy(members).primary or ""
+        except RaftctlError:
+            if adoption is not None:
+                adoption.require_writes()
+            raise
         return self._report
 
     def _healthy(self, members: Mapping[str, Member]) -> ClusterStatus:

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from raftctl.bootstrap.change_over import change_over
+from raftctl.bootstrap.change_over import change_over, connected
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.set_up import start_units, stop_units, uninstall
@@ -75,9 +75,9 @@ def put_back(
 
 def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:
     if any(server.has_other_generation() for server in (primary, *replicas)):
-        with primary.connect() as conn:
-            primary.close(conn, timeout=_READ_ONLY_SECONDS)
-            change_over(conn, primary, replicas, back=True)
+        with connected(one for one in (primary, *replicas) if not one.is_copy) as connections:
+            primary.close(connections[primary], timeout=_READ_ONLY_SECONDS)
+            change_over(connections, primary, replicas, back=True)
 
 
 def _state(server: ServerChange) -> str:

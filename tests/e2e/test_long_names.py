@@ -60,6 +60,6 @@ def test_failover_and_switchover(distribution: MySQLDistribution, monkeypatch: p
             )
         stage.verify(writer)
         assert stage.healthy_primary() == old
-        shown = stage.raftctl("status").stdout
+        shown = stage.raftctl("status", "--wide").stdout
         assert all(name in shown for name in NAMES.values())
         assert stage.raftctl("member", "set", "mysql02", "priority=5", "--yes").returncode == 0
