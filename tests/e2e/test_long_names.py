@@ -60,6 +60,6 @@ def test_failover_and_switchover(distribution: MySQLDistribution, monkeypatch: p
             )
         stage.verify(writer)
         assert stage.healthy_primary() == old
-        shown = stage.raftctl("status", "--wide").stdout
-        assert all(name in shown for name in NAMES.values())
+        shown = stage.raftctl("status", "-o", "wide")
+        assert [name for name in NAMES.values() if name not in shown.stdout] == [], shown
         assert stage.raftctl("member", "set", "mysql02", "priority=5", "--yes").returncode == 0
