@@ -141,8 +141,11 @@ class ActionExecutor:
                 accounts.lock_exactly(conn, members, known=self._context.members().keys(), timeout=seconds)
                 if accounts.restricts_sessions(conn):  # a new primary cannot wait for the next CheckAccounts
                     self._lift_limits(conn)
+                else:
+                    self._try_to_lift_limits(conn)
             case do.KeepAccounts():
                 self._keep_accounts(conn, action)
+                self._try_to_lift_limits(conn)
             case do.CheckAccounts(members):
                 self._try_to_lift_limits(conn)
                 users = accounts.remote_users(dict(members))
