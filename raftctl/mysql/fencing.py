@@ -88,9 +88,9 @@ def stop_writes(conn: Connection, *, timeout: float) -> None:
         conn.execute("UNLOCK TABLES", timeout=timeout)
 
 
-def allow_writes(conn: Connection, *, only_admins: bool = False, timeout: float | None = None) -> None:
-    """Turn super_read_only off, and read_only too unless `only_admins` is set."""
-    conn.execute(f"SET GLOBAL {'super_read_only' if only_admins else 'read_only'} = OFF", timeout=timeout)
+def allow_writes(conn: Connection, *, timeout: float | None = None) -> None:
+    """Turn read_only off, and with it super_read_only."""
+    conn.execute("SET GLOBAL read_only = OFF", timeout=timeout)
 
 
 def set_online(conn: Connection) -> None:
