@@ -31,6 +31,7 @@ from raftctl.planner.actions import Action
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.proofs import Proofs
 from raftctl.planner.semi_sync import local
+from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView, Seen, proof, receives
 from tests.simulation.cluster_model_mysqld import REFUSED, Violation
@@ -203,7 +204,7 @@ class Tables:
             fenced_epoch=fenced,
             holds=seen.holds if fenced else GTIDSet(),
             locked=(context.proofs.locked or ()) if state.primary == name else (),
-            source_acks=local.proven_acks(state, name, seen, context),
+            source_acks=proven_acks(state, name, seen, context),
             mysql=MySQLFacts(
                 local.describe(state, name, seen), seen, errant=plan.errant, needs_rebuild=plan.needs_rebuild
             ),

@@ -42,7 +42,8 @@ from raftctl.planner.actions import (
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
-from raftctl.planner.semi_sync.local import DIVERGED
+from raftctl.planner.semi_sync.housekeeping import check_accounts, keep_next_start, keep_settings
+from raftctl.planner.semi_sync.replica import DIVERGED
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 
@@ -107,7 +108,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         if _lasting_errors(seen):
             return LocalPlan((LeaveGroup(),), note="leaves the group: its data differ from the group's data")
         return LocalPlan(actions, note="catches up with the group")
-    actions += semi_sync.keep_settings(seen) + semi_sync.check_accounts(state, context)
+    actions += keep_settings(seen) + check_accounts(state, context)
     if context.commits_stalled and not group.waiting_probes:
         actions += (FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
     if not context.password_in_use:
@@ -124,7 +125,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         actions += (KeepSettings(("super_read_only = 0",), changed=("super_read_only",)),)
     if context.stays_closed and state.phase is Phase.STEADY and state.is_failover_automatic:
         return LocalPlan((EnableWrites(0),), note="accepts writes again")
-    return LocalPlan(actions + semi_sync.keep_next_start(seen))
+    return LocalPlan(actions + keep_next_start(seen))
 
 
 def _change_mode(state: ClusterState, me: str, group: GroupView) -> tuple[Action, ...]:

@@ -17,8 +17,8 @@ from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.forced import choose_data
 from raftctl.planner.refusal import Reason, Refusal, paused_text
-from raftctl.planner.semi_sync.local import DIVERGED
 from raftctl.planner.semi_sync.lost_writes import lost_writes
+from raftctl.planner.semi_sync.replica import DIVERGED
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView, disk_stall
 

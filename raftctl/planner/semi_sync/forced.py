@@ -13,8 +13,8 @@ from raftctl.planner.forced import choose_data, continue_without
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.explain import as_fenced
 from raftctl.planner.semi_sync.failover import choose, infeasible
-from raftctl.planner.semi_sync.local import has_lost_its_data
 from raftctl.planner.semi_sync.lost_writes import lost_writes
+from raftctl.planner.semi_sync.replica import has_lost_its_data
 from raftctl.planner.view import ClusterView, Seen
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.semi_sync.local import holdings
+from raftctl.planner.semi_sync.replica import holdings
 
 
 def lost_writes(state: ClusterState, reports: Mapping[str, MemberReport], primary: str) -> GTIDSet:

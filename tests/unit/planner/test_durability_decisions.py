@@ -13,7 +13,8 @@ from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
 from raftctl.planner.actions import BecomeSource
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.leader import decide
-from raftctl.planner.semi_sync.local import decide_local, proven_acks
+from raftctl.planner.semi_sync.local import decide_local
+from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import (

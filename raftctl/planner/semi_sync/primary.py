@@ -1,0 +1,170 @@
+"""Decide what the controller of the primary does with its mysqld, also when it stops being the primary."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.actions import (
+    Action,
+    BecomeSource,
+    DisableOfflineMode,
+    EnableWrites,
+    EndQueries,
+    Fence,
+    FlushPendingAcks,
+    ForgetSource,
+    FreeAccounts,
+    FreeWriters,
+    LockAccounts,
+    SetAcknowledging,
+    StartApplier,
+    StopReceiver,
+    StopWriting,
+    WaitApplied,
+)
+from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.semi_sync.housekeeping import (
+    check_accounts,
+    free_applier,
+    keep_accounts,
+    keep_next_start,
+    keep_settings,
+)
+from raftctl.planner.semi_sync.replica import INCOMPLETE
+
+
+def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    if not context.confirmed:
+        return LocalPlan(note="waits for a lease")
+    if context.incomplete or context.unverified:  # only `raftctl force-members` promotes such a member (rule R10)
+        return LocalPlan(note="stays read-only: " + (INCOMPLETE if context.incomplete else "checks the cloned data"))
+    if not state.required_gtids <= seen.holds:
+        return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
+    closing = _end_replication(state, seen, context)
+    if not context.lease_valid:
+        return closing if closing and not seen.writable else LocalPlan(note="waits for a lease")
+    if closing and not seen.writable:
+        return msgspec.structs.replace(closing, actions=closing.actions + _opening(state, seen, context))
+    if seen.donates and context.commits_stalled and seen.semi_sync.clients < state.source_acks:
+        return LocalPlan((Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
+    # End the waiting commits before a locked replica is rebuilt. It may have acknowledged one just before the lock,
+    # and the rebuild would erase its copy.
+    if context.commits_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
+        return LocalPlan((Fence("too few replicas are allowed to acknowledge the waiting commits"),))
+    note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
+    kept = check_accounts(state, context) + keep_next_start(seen) if seen.writable else ()
+    opening = _opening(state, seen, context) + _flush_acks(state, seen, context)
+    return LocalPlan(opening + _forget_replica_role(state, seen, context) + kept, note=note)
+
+
+def _too_many_locked_out(state: ClusterState) -> bool:
+    """Whether too few replicas can acknowledge commits, because some accounts are locked.
+
+    True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas."""
+    able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
+    strict = state.settings.durability_policy == "strict"
+    return strict and bool(set(state.locked) & set(state.sync_set)) and len(able) < state.source_acks
+
+
+def _may_open(state: ClusterState, seen: MySQLObservation) -> bool:
+    """Whether to allow writes: enough replicas can acknowledge them, or soon will.
+
+    During a promotion, the replicas need not be connected yet: it is enough that they are allowed to acknowledge.
+
+    Allowing writes too early can cause a deadlock. A write waits for a replica, and that replica may first need a CLONE
+    from this server. But CLONE waits for the write to finish."""
+    expected = state.phase is Phase.PROMOTING and not state.is_short_of_replicas()
+    return expected or seen.semi_sync.clients >= state.source_acks
+
+
+def _end_replication(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Plan how the new primary ends replication before its first write (rule R4).
+
+    After a failover, it stops its receiver thread and applies its relay log. After a switchover, it only applies the
+    relay log. That is faster, and safe because the previous primary is read-only and has no commit in progress.
+    Return None if nothing is left to do. Actions that the caller appends run only after the relay log is applied."""
+    channel = seen.channel
+    left = (seen.gtid_received - seen.gtid_executed).count()
+    ended = channel is None or channel.receiver is ReceiverState.OFF or _source_is_quiet(state, channel)
+    if channel is None or (ended and not left):
+        return None
+    stop: tuple[Action, ...] = () if ended else (StopReceiver(),)
+    start: tuple[Action, ...] = () if channel.applier_running else (StartApplier(),)
+    actions = (*stop, *start, *free_applier(context), WaitApplied())
+    return LocalPlan(actions, note=f"applies {left} received transactions" if left else "stops receiving")
+
+
+def _source_is_quiet(state: ClusterState, channel: Channel) -> bool:
+    """Whether `channel` points to the previous primary, and that server can no longer commit.
+
+    During a promotion, `state.locked` contains the previous primary if that server might still commit."""
+    previous = state.members.get(state.previous_primary)
+    proven = state.phase is Phase.PROMOTING and state.previous_primary not in state.locked
+    return proven and previous is not None and channel.source == previous.mysql
+
+
+def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Return the actions that enable writes.
+
+    The order matters: turn semi-sync on and lock the accounts in `state.locked` before the first write."""
+    waits = seen.semi_sync.waits_for
+    fewer = f"commits waited for {waits} acknowledgements" if waits < (context.proofs.source_acks or 0) else ""
+    actions: list[Action] = [*keep_settings(seen, fewer if seen.writable else "")]
+    if not waits == context.proofs.source_acks == state.source_acks:
+        actions.append(BecomeSource(state.source_acks))
+    if context.held_up and (not seen.writable or context.proofs.locked != state.locked):
+        actions.append(FreeAccounts())
+    actions += keep_accounts(state, context)
+    if context.proofs.locked != state.locked:
+        actions.append(LockAccounts(state.locked))
+    if seen.offline_mode:
+        actions.append(DisableOfflineMode())
+    if (seen.read_only or seen.super_read_only) and _may_open(state, seen):
+        actions.append(EnableWrites(state.source_acks))
+    return tuple(actions)
+
+
+def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Clean up a new primary: remove its replication channel and its semi-sync replica setting.
+
+    The cleanup keeps the disk busy and would delay the first write. So it waits until the first write is acknowledged.
+    If no client writes, it runs after one second."""
+    is_expected = bool(seen.semi_sync.wait_sessions) or context.just_opened
+    first_write = is_expected and seen.gtid_executed <= state.required_gtids
+    if state.phase is not Phase.STEADY or not seen.writable or first_write:
+        return ()
+    forget = (ForgetSource(),) if seen.channel is not None else ()
+    return (*forget, SetAcknowledging(on=False)) if seen.semi_sync.replica_enabled else forget
+
+
+def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Unblock writes that still wait, although enough replicas are connected.
+
+    After a replica connects, MySQL can overlook its acknowledgements for up to a second.
+    An empty transaction ends this delay, because it triggers new acknowledgements."""
+    able = seen.writable and seen.semi_sync.clients >= state.source_acks
+    return (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
+
+
+def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Stop writes on the previous primary, and prove that no commit is in progress."""
+    if seen.is_quiet:
+        if context.proofs.stopped_epoch == state.epoch:
+            return LocalPlan(note=f"fenced for epoch {state.epoch}")
+        # No writes are possible until this is done, so end long queries instead of waiting for them.
+        end: tuple[Action, ...] = (FreeWriters(), EndQueries()) if context.held_up else ()
+        return LocalPlan((*end, StopWriting()), note=f"fenced for epoch {state.epoch}")
+    if state.phase is Phase.SWITCHOVER:
+        free: tuple[Action, ...] = (FreeWriters(),) if context.held_up else ()
+        return LocalPlan((*_flush_acks(state, seen, context), *free, StopWriting()), note="finishes its writes")
+    return LocalPlan((Fence(f"epoch {state.epoch} begins"),), note="is being fenced")
+
+
+def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int | None:
+    """Return how many replicas must acknowledge a commit on this primary, None if unknown.
+
+    The number applies to every transaction that starts after the observation `seen` (rule R6)."""
+    waits = seen.semi_sync.waits_for
+    return waits if state.primary == me and waits == context.proofs.source_acks else None

@@ -1,0 +1,258 @@
+"""Decide what the controller of a replica does with its mysqld."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftctl.cluster.commands import Cause
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.actions import (
+    Action,
+    AskPrimary,
+    DisableOfflineMode,
+    Fence,
+    ForgetSource,
+    KeepSettings,
+    PointTo,
+    Rebuild,
+    SetAcknowledging,
+    SourceOff,
+    StartApplier,
+    StartReceiver,
+    StopReceiver,
+    WaitApplied,
+)
+from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.semi_sync.housekeeping import (
+    check_accounts,
+    free_applier,
+    keep_accounts,
+    keep_next_start,
+    keep_settings,
+)
+
+# The source could not read its binary logs for this replica (ER_SOURCE_FATAL_ERROR_READING_BINLOG since 8.0.26).
+READING_ERRORS = frozenset({1236, 13114})
+# The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
+# exists already; a foreign key fails; a type does not fit.
+DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
+INCOMPLETE = "a CLONE did not finish"
+
+
+def plan_standby(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Return the actions for a replica while there is no primary.
+
+    In a failover it stops receiving, so that it cannot acknowledge (rule R3). In a switchover it keeps receiving."""
+    if seen.accepts_writes:
+        return LocalPlan((Fence("writable without being the primary"),), note="is being fenced")
+    if state.phase is Phase.SWITCHOVER:
+        return LocalPlan(note=f"waits for {state.target} to take over")
+    actions: tuple[Action, ...] = ()
+    receiving = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
+    if receiving or context.proofs.stopped_epoch != state.epoch:
+        actions += (StopReceiver(),)
+    if _can_apply(seen.channel, context):
+        actions += (StartApplier(),)
+    return LocalPlan(actions, note=f"fenced for epoch {state.epoch}")
+
+
+def _can_apply(channel: Channel | None, context: LocalContext) -> bool:
+    """Whether to start the applier.
+
+    If the applier stopped with an error, the cause may be temporary, such as a lock or a full disk.
+    A retry is safe, because MySQL skips the GTIDs that it has already applied."""
+    if channel is None or channel.applier_running:
+        return False
+    return channel.applier_error_code == 0 or (context.retry_applier and channel.applier_error_code not in DIVERGED)
+
+
+def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    if seen.writable or seen.semi_sync.wait_sessions:
+        return LocalPlan((Fence(f"{state.primary} is the primary"),), note="is being fenced")
+    if not seen.is_read_only:
+        # A long statement of the applier also blocks SET super_read_only. Do not fence then: that would kill mysqld,
+        # and the statement would start again after the restart.
+        is_applying = not (seen.gtid_received | seen.gtid_owned) <= seen.gtid_executed
+        may_wait = context.was_super_read_only or not context.held_up or is_applying
+        if seen.read_only and not seen.semi_sync.source_enabled and may_wait:
+            # read_only still keeps applications from writing. Account changes turn super_read_only off for a moment,
+            # and a fence would disconnect all clients.
+            on = KeepSettings(("super_read_only = 0",), changed=("super_read_only",))
+            actions = () if context.was_super_read_only else (*free_applier(context), on)
+            return LocalPlan(actions, note="becomes read-only")
+        return LocalPlan((Fence(f"{state.primary} is the primary"),), note="becomes read-only")
+    if seen.semi_sync.source_enabled:
+        return LocalPlan((SourceOff(),), note="stops waiting for acknowledgements")
+    if kept := keep_settings(seen):
+        return LocalPlan(kept)
+    if not context.confirmed:
+        return LocalPlan(note="waits for the controllers' quorum")
+    acknowledging = me in state.sync_set and state.source_acks > 0
+    if not seen.semi_sync.replica_enabled == seen.relay_log_synced == acknowledging:
+        return LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
+    is_new = me in state.joining and me not in state.sync_set
+    if context.incomplete or (has_lost_its_data(state, me, seen) and not is_new):
+        earlier = state.required_gtids & seen.gtid_executed
+        lost = "its data were reset to an older state" if earlier else "its data are gone"
+        why = INCOMPLETE if context.incomplete else lost
+        return _stop_and_rebuild(state, me, seen, why)  # the leader drops it from the sync set once it stops receiving
+    if context.unverified:
+        return LocalPlan(note="checks the cloned data")
+    if state.rebuilds.get(me) == seen.server_uuid and me not in state.sync_set:
+        return _stop_and_rebuild(state, me, seen, "requested")
+    lost_writes = state.failover_cause == Cause.WRITES_LOST and state.previous_primary == me
+    if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
+        # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.
+        return _stop_and_rebuild(state, me, seen, "it has lost writes")
+    # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
+    # were later removed from the primary. So it first compares its GTIDs with the primary's.
+    compared = me in state.sync_set or context.proofs.primary_executed is not None
+    if not points_to(state, me, seen.channel) or not compared or not context.password_in_use:
+        return _repoint(state, me, seen, context)
+    return _receive(state, me, seen, context)
+
+
+def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
+    """Whether this server was reinstalled, reset, or restored from older data.
+
+    The cluster records which GTIDs the server must have. The check looks whether any of them are missing.
+    Crash recovery causes no false alarm, because it removes only unacknowledged transactions (rule R9).
+    A rebuild causes none either, because the server leaves the sync set first."""
+    if not state.primary and state.previous_primary == me:
+        return not state.required_gtids <= seen.holds
+    return state.lost_data(me, seen.holds) or _was_reset(state, seen)
+
+
+def _was_reset(state: ClusterState, seen: MySQLObservation) -> bool:
+    """Whether somebody ran `RESET BINARY LOGS AND GTIDS` on this replica.
+
+    A reset empties gtid_executed. Later transactions then leave a gap in it, and this function looks for such a gap."""
+    executed, needed = seen.gtid_executed, state.required_gtids
+    if needed and not needed & executed:
+        return True
+    if not state.primary:  # the next primary needs everything that was received
+        needed |= seen.gtid_received
+    gaps = [gap for gap in (needed - executed).intervals() if executed.has(gap.uuid, gap.last + 1, gap.tag)]
+    # A gap at the start always means a reset. A gap in the middle (`1-5:9-12`) can also come from parallel replication
+    # before raftctl was installed. But a running applier would then be filling one of the gaps.
+    runs = seen.channel is not None and seen.channel.applier_running
+    fills = not runs or any(seen.gtid_owned.has(gap.uuid, gap.first, gap.tag) for gap in gaps)
+    return any(not fills or not executed.has(gap.uuid, gap.first - 1, gap.tag) for gap in gaps)
+
+
+def _must_leave(why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa: B008 (frozen)
+    return LocalPlan(note=f"must stop acknowledging writes before its rebuild: {why}", errant=errant, needs_rebuild=why)
+
+
+def _stop_and_rebuild(state: ClusterState, me: str, seen: MySQLObservation, why: str) -> LocalPlan:
+    if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
+        return LocalPlan((StopReceiver(),), note="stops receiving transactions before the rebuild")
+    return _rebuild(state, me, why)
+
+
+def points_to(state: ClusterState, me: str, channel: Channel | None) -> bool:
+    return channel is not None and channel.source == state.members[state.source_of(me)].mysql
+
+
+def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Apply the relay log, compare GTIDs with the primary, then change the source (rule R5).
+
+    A member of the sync set skips the comparison if it cannot be ahead of its new source. There are two such cases:
+    - The member has only transactions that every primary must have (`state.required_gtids`).
+    - In a switchover, the member and its new source both got all their data from the old primary."""
+    channel, primary, source = seen.channel, state.primary, state.source_of(me)
+    if channel is not None and channel.receiver is not ReceiverState.OFF:
+        return LocalPlan((StopReceiver(),), note=f"leaves {channel.source}")
+    if not seen.gtid_received <= seen.gtid_executed:
+        start: tuple[Action, ...] = (StartApplier(),) if _can_apply(channel, context) else ()
+        actions = (*start, *free_applier(context), WaitApplied())
+        return LocalPlan(actions, note="applies received transactions before it changes its source")
+    known = state.required_gtids | context.errant
+    if me in state.sync_set and me not in state.locked and (source != primary or seen.gtid_executed <= known):
+        return LocalPlan((PointTo(source), StartReceiver(), StartApplier()), note=f"follows {source}")
+    if points_to(state, me, channel) and context.password_in_use:
+        return LocalPlan((ForgetSource(),), note=f"compares its transactions with {primary} again")
+    if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
+        # This member may have received transactions that the primary did not have when it answered: ask again.
+        return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+    # A primary that is still being promoted may not have applied everything yet. The required GTIDs include all that it
+    # must have.
+    only_here = seen.gtid_executed - (context.proofs.primary_executed | known)
+    if only_here:
+        why = f"it has {only_here.count()} transactions that {primary} lacks: {only_here}"
+        return _rebuild(state, me, why, errant=only_here)
+    if lost := context.proofs.primary_executed.restrict(seen.server_uuid) - holdings(seen):
+        # A replica ignores transactions that it wrote itself, so replication would never bring them back.
+        return _rebuild(state, me, f"it has lost {lost.count()} transactions that it wrote as primary")
+    if me in state.joining and _is_to_be_seeded(state, seen, context.proofs.primary_executed):
+        return _rebuild(state, me, "it is new")
+    if me in state.locked:
+        return LocalPlan(note=f"waits to be admitted by {primary}")
+    return LocalPlan((PointTo(primary), StartReceiver(), StartApplier()), note=f"follows {primary}")
+
+
+def _is_to_be_seeded(state: ClusterState, seen: MySQLObservation, primary_executed: GTIDSet) -> bool:
+    """Whether a new member needs a CLONE: it is empty, or it lacks `state.required_gtids`.
+
+    The primary's binary logs may not go back far enough to replicate the missing data."""
+    return not state.required_gtids <= seen.holds or (not seen.gtid_executed and bool(primary_executed))
+
+
+def _rebuild(state: ClusterState, me: str, why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa: B008 (frozen)
+    """Plan a CLONE, but wait while this member is allowed to acknowledge writes.
+
+    Also wait while its replication account is locked."""
+    if me in state.sync_set:
+        return _must_leave(why, errant=errant)
+    if me in state.locked:
+        return LocalPlan(note=f"needs a rebuild, and waits for access to {state.primary}: {why}", errant=errant)
+    return LocalPlan((Rebuild(state.primary, why),), note=f"is rebuilt: {why}", errant=errant)
+
+
+def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    channel = seen.channel
+    assert channel is not None
+    actions: list[Action] = []
+    if channel.receiver is not ReceiverState.OFF and me in state.locked and me not in state.sync_set:
+        actions.append(StopReceiver())  # the leader admits a locked-out member only if its receiver is stopped
+    if channel.receiver is ReceiverState.OFF:
+        if why := _why_never_served(state, me, channel):
+            if me not in state.sync_set:
+                return _rebuild(state, me, why)
+            # The error may be from an earlier epoch of this primary, so retry once. Repeated tries would make the
+            # leader believe that this member receives again.
+            tried = me in state.locked or context.proofs.receiver_epoch == state.epoch
+            return msgspec.structs.replace(_must_leave(why), actions=() if tried else (StartReceiver(),))
+        if me in state.locked:
+            return LocalPlan(note=f"waits to be admitted by {state.primary}")
+        actions.append(StartReceiver())
+    if _can_apply(channel, context):
+        actions.append(StartApplier())
+    if seen.offline_mode:
+        actions.append(DisableOfflineMode())
+    if not context.held_up:  # an account change would leave super_read_only off until the applier's statement ends
+        actions += keep_accounts(state, context)
+    actions += check_accounts(state, context) + keep_next_start(seen)
+    return LocalPlan(tuple(actions), note=channel.receiver_error or channel.applier_error)
+
+
+def _why_never_served(state: ClusterState, me: str, channel: Channel) -> str:
+    """Return why this replica can never replicate from the primary, or "" if it can.
+
+    The error code alone is not enough, because MySQL uses the same code for temporary problems."""
+    if channel.receiver_error_code in READING_ERRORS:
+        if "purged" in channel.receiver_error:
+            return f"{state.primary} has purged binary logs that {me} needs"
+        if "has more GTIDs" in channel.receiver_error:
+            return f"{me} has transactions that {state.primary} lost"
+    return ""
+
+
+def holdings(seen: MySQLObservation) -> GTIDSet:
+    """Return the transactions that this mysqld has executed, received, or written to its binary log.
+
+    This includes its own commits that wait for an acknowledgement (gtid_owned): replicas may have applied them already.
+    It excludes other servers' GTIDs in gtid_owned: the applier may have received only a part of such a transaction."""
+    return seen.gtid_owned.restrict(seen.server_uuid) | seen.holds
