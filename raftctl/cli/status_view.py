@@ -103,7 +103,12 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
         for row in status.members
         if row.mysql is not None and row.mysql.saved
     ]
-    below = [*issues, *_mixed_versions(status), *_pending_restarts(status), *saved]
+    outsiders = [
+        Text(f"{one.member}: {one} reads its binary log, and is not a member", "dim")
+        for one in status.outsiders
+        if not any(str(one) in issue.text for issue in status.issues)
+    ]
+    below = [*issues, *outsiders, *_mixed_versions(status), *_pending_restarts(status), *saved]
     return Group(summary, Text(_now(), "dim"), Text(""), members, *([Text(""), *below] if below else []))
 
 

@@ -54,6 +54,8 @@ ADVICE: Final = {
     IssueCode.CERTIFICATE_EXPIRES: "",
     IssueCode.MYSQLD_CERTIFICATE: "",
     IssueCode.DURABILITY_LOWERED: "start the missing replicas: raftctl then restores the configured durability",
+    IssueCode.OUTSIDER_ACKNOWLEDGES: "on that server, turn rpl_semi_sync_replica_enabled off, also in its option "
+    "file, and restart its I/O thread",
     IssueCode.PAUSED: "run `raftctl resume` when the work is done",
 }
 

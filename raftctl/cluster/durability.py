@@ -70,6 +70,11 @@ def wanted_acks(state: ClusterState, sync_set: Collection[str]) -> int:
     return configured
 
 
+def can_commit(state: ClusterState, members: Collection[str]) -> bool:
+    """Whether `members` are enough for a primary and the replicas that must acknowledge its commits."""
+    return len(members) > wanted_acks(state, members)
+
+
 def _configured(durability: str, members: int) -> int:
     match durability:
         case "majority":

@@ -72,6 +72,8 @@ class Event(enum.StrEnum):
     FENCING_FAILED = "fencing-failed", Severity.CRITICAL
     FENCE_FROM_OUTSIDE = "fence-from-outside", Severity.WARNING
     SETTINGS_RESTORED = "settings-restored", Severity.WARNING
+    OUTSIDER_COUNTED = "outsider-counted", Severity.WARNING
+    OUTSIDER_DISCONNECTED = "outsider-disconnected", Severity.WARNING
     ACCOUNTS_MISSING = "accounts-missing", Severity.WARNING
     SESSIONS_ENDED = "sessions-ended", Severity.WARNING
     QUERIES_ENDED = "queries-ended", Severity.WARNING

@@ -90,7 +90,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
         False does not prove anything: mysqld may have left earlier, and the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
-    `hears_primary`: this controller receives reports from the primary's controller."""
+    `hears_primary`: this controller receives reports from the primary's controller.
+    `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago."""
 
     member: str
     seq: int
@@ -104,6 +105,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     lease_seconds: float | None = None  # the remaining time of the primary's lease
     unanswered_seconds: float = 0.0
     hears_primary: bool = False
+    has_outside_acks: bool = False
     mysql: MySQLFacts | None = None  # None on a witness
     note: str = ""  # one line for the operator: what the controller does now, or what blocks it
     knows_version: int = FIRST_CLUSTER_VERSION  # the highest cluster version that its program knows

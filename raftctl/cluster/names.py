@@ -14,7 +14,8 @@ from raftctl.errors import UsageError
 NAME_RULE: Final = "an IP address, or up to 253 letters, digits, '-', '_' and '.', with 1 to 63 in each dotted part"
 LABEL: Final = r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}"
 _HOST_NAME: Final = re.compile(rf"(?=.{{1,253}}$){LABEL}(?:\.{LABEL})*")
-_ACCOUNT_ROOM: Final = 19  # MySQL allows 32 characters, and `raftctl.mysql.accounts` adds a prefix
+REPLICATION_USER_PREFIX: Final = "raftctl_repl_"
+_ACCOUNT_ROOM: Final = 32 - len(REPLICATION_USER_PREFIX)  # MySQL allows 32 characters
 _WITNESS_ROOM: Final = 64  # in 1.0.0
 _DIGEST_LENGTH: Final = 10
 
@@ -36,6 +37,11 @@ def shortened(name: str, room: int) -> str:
 def in_account(name: str) -> str:
     """Return what stands for the member in the name of its replication account."""
     return shortened(name, _ACCOUNT_ROOM)
+
+
+def replication_user(member: str) -> str:
+    """Return the account with which `member` replicates."""
+    return REPLICATION_USER_PREFIX + in_account(member)
 
 
 def is_long(name: str, *, runs_mysql: bool) -> bool:

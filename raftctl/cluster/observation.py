@@ -9,8 +9,10 @@ import msgspec
 from raftctl.cluster.address import join_address
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.readers import Reader
 
 CLIENT_ERRORS = range(2000, 3000)  # errors of MySQL's client library: no server answered
+NO_ANSWER = (2003, 2013)  # CR_CONN_HOST_ERROR, CR_SERVER_LOST
 TOO_MANY_CONNECTIONS = 1040
 
 
@@ -56,6 +58,11 @@ class Channel(msgspec.Struct, frozen=True):
         return self.receiver is ReceiverState.CONNECTING and self.receiver_error_code in CLIENT_ERRORS
 
     @property
+    def gets_no_answer(self) -> bool:
+        """Whether the receiver tries to connect, and its packets are dropped or refused, as by a firewall."""
+        return self.receiver is ReceiverState.CONNECTING and self.receiver_error_code in (0, *NO_ANSWER)
+
+    @property
     def finds_no_connection(self) -> bool:
         """Whether the source refuses the receiver because `max_connections` is used up."""
         return self.receiver is ReceiverState.CONNECTING and self.receiver_error_code == TOO_MANY_CONNECTIONS
@@ -72,7 +79,7 @@ class SemiSync(msgspec.Struct, frozen=True):
     `source_*`: this server as source; `replica_*`: this server as replica.
     `source_status`: commits really wait for acknowledgements now (Rpl_semi_sync_source_status).
     `wait_sessions`: number of commits that wait for an acknowledgement.
-    `clients`: number of connected replicas that acknowledge."""
+    `clients`: number of connected replicas that acknowledge. In a report, outsiders are not counted."""
 
     source_enabled: bool
     source_status: bool
@@ -109,6 +116,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     channel: Channel | None  # None if no source is configured
     semi_sync: SemiSync
     receivers: tuple[str, ...] = ()  # account names of the replicas whose dump threads run here
+    readers: tuple[Reader, ...] = ()  # the same threads in detail
     donates: bool = False  # a CLONE from this server is running
     relay_log_synced: bool = True  # received data is on disk before it is acknowledged (sync_relay_log = 1)
     connections: int = 0  # connections of all users; at `connections_max`, the server refuses new clients

@@ -16,6 +16,7 @@ from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.issues import NOT_ASKED, find_issues
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.outsiders import find_outsiders, outsider_issues
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.cluster.status_model import (
     AtRisk,
@@ -94,7 +95,8 @@ def build_status(
     state = evidence.state
     rows = tuple(_member_row(evidence, name, now_via or {}) for name in sorted(evidence.members))
     found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
-    issues = _two_branches(evidence) + found + _held_back(evidence)
+    outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
+    issues = _two_branches(evidence) + found + outsider_issues(state, outsiders) + _held_back(evidence)
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -114,6 +116,7 @@ def build_status(
         failures_tolerated=failures_tolerated(state, rows, evidence.quorum),
         at_risk=_at_risk(evidence),
         cluster_version=state.cluster_version if state else None,
+        outsiders=outsiders,
     )
 
 

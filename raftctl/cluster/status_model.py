@@ -58,6 +58,7 @@ class IssueCode(enum.StrEnum):
     MYSQLD_CERTIFICATE = "mysqld-certificate"
     DURABILITY_LOWERED = "durability-lowered"
     PAUSED = "paused"
+    OUTSIDER_ACKNOWLEDGES = "outsider-acknowledges"
 
     @property
     def critical(self) -> bool:
@@ -212,6 +213,22 @@ class AtRisk(msgspec.Struct, frozen=True):
     waiting_commits: int | None = None
 
 
+class Outsider(msgspec.Struct, frozen=True):
+    """A reader of the binary log of `member` that is not a member itself: a replica, or a CDC tool.
+
+    `server_id` is None if the reader has not told it. `acknowledges`: it uses semi-sync."""
+
+    member: str
+    address: str
+    user: str
+    server_id: int | None
+    acknowledges: bool
+
+    def __str__(self) -> str:
+        server = f" (server_id {self.server_id})" if self.server_id is not None else ""
+        return f"{self.user}@{self.address}{server}"
+
+
 class ClusterStatus(msgspec.Struct, frozen=True):
     """The status of the whole cluster.
 
@@ -235,6 +252,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     failures_tolerated: int = 0
     at_risk: AtRisk = AtRisk()
     cluster_version: int | None = None  # rises once all members run a raftctl that knows a higher one
+    outsiders: tuple[Outsider, ...] = ()
 
     @property
     def unasked(self) -> str:

@@ -187,6 +187,7 @@ class Node:
             members=lambda: self.members,
             password=self._password,
             held_by=self.questions.held_by,
+            reports=self.leader.book.all_latest,
             cluster_id=self.config.cluster_id,
             clock=clock.now,
         )

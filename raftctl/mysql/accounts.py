@@ -13,7 +13,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
-from raftctl.cluster.names import in_account
+from raftctl.cluster.names import REPLICATION_USER_PREFIX
+from raftctl.cluster.names import replication_user as replication_user  # noqa: PLC0414 (offered here, too)
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection
 from raftctl.mysql.errors import AccessDenied
@@ -25,7 +26,6 @@ from raftctl.secret import Secret
 ADMIN_USER = "raftctl"
 FENCER_USER = "raftctl_fence"
 READER_USER = "raftctl_read"
-REPLICATION_USER_PREFIX = "raftctl_repl_"
 REPLICATION_USERS_LIKE = REPLICATION_USER_PREFIX.replace("_", r"\_") + "%"
 USER_NAME_LENGTH_MAX = 32  # https://dev.mysql.com/doc/refman/8.4/en/user-names.html
 
@@ -84,11 +84,6 @@ _RESTRICTS_SESSIONS = """
 SELECT IFNULL(@@GLOBAL.init_connect, '') <> ''
   /*!80028 OR LEAST(@@GLOBAL.connection_memory_limit, @@GLOBAL.global_connection_memory_limit) < 1 << 62 */
 """
-
-
-def replication_user(member: str) -> str:
-    """Return the account with which `member` replicates."""
-    return REPLICATION_USER_PREFIX + in_account(member)
 
 
 def remote_users(members: Mapping[str, str]) -> dict[str, str]:

@@ -20,6 +20,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.errors import UNKNOWN_SYSTEM_VARIABLE
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
+from raftctl.mysql.readers import DUMP_THREADS, dump_thread
 
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). While a group changes its primary,
 # MySQL refuses or delays all other queries.
@@ -74,8 +75,9 @@ _STATUS = f"""
    FROM performance_schema.global_status
    WHERE VARIABLE_NAME IN ('Threads_connected', 'Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients',
                            'Rpl_semi_sync_source_wait_sessions', 'Rpl_semi_sync_replica_status')),
-  IFNULL((SELECT JSON_ARRAYAGG(JSON_OBJECT('name', IF(COMMAND = 'clone', 'clone', 'dump thread'), 'value', USER))
-          FROM performance_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%' OR COMMAND = 'clone'), '[]'),
+  IFNULL((SELECT JSON_ARRAYAGG(JSON_OBJECT('name', IF(COMMAND = 'clone', 'clone', 'dump thread'), 'value', USER,
+                                           'id', ID, 'host', HOST))
+          {DUMP_THREADS} OR COMMAND = 'clone'), '[]'),
   IFNULL(IF({ACCOUNTS_LOCKED}, NULL, (SELECT JSON_ARRAYAGG(JSON_OBJECT('name', 'persisted', 'value', VARIABLE_NAME))
           FROM performance_schema.persisted_variables
           WHERE VARIABLE_NAME IN ({", ".join(f"'{name}'" for name in NEVER_PERSISTED)}))), '[]')
@@ -116,7 +118,8 @@ _OWNER_BEFORE_UUID = re.compile(r"#[0-9]+?(?=[0-9a-f]{8}-)", re.IGNORECASE)
 def observe(conn: Connection, *, timeout: float | None = None) -> MySQLObservation:
     """Observe the server. `timeout` seconds apply to each of the two round trips.
 
-    Without the semi-sync plugins, semi-sync is reported as off. Raises MySQLError."""
+    Without the semi-sync plugins, semi-sync is reported as off. `readers.identify` completes the field `readers`.
+    Raises MySQLError."""
     try:
         return _observe(conn, timeout)
     except (LookupError, TypeError, ValueError) as error:
@@ -143,6 +146,7 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
     status = {row["name"]: row["value"] for row in status_rows}
     executed = GTIDSet.parse(settings["gtid_executed"])
     received = GTIDSet.parse(channel_rows[0]["gtid_received"] or "")
+    threads = [dump_thread(row["id"], row["value"], row["host"]) for row in status_rows if row["name"] == "dump thread"]
     return MySQLObservation(
         server_uuid=settings["server_uuid"],
         server_id=settings["server_id"],
@@ -164,7 +168,8 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
             replica_enabled=bool(settings.get("replica_enabled")),
             replica_status=status.get("Rpl_semi_sync_replica_status") == "ON",
         ),
-        receivers=tuple(sorted(row["value"] for row in status_rows if row["name"] == "dump thread")),
+        receivers=tuple(sorted(thread.user for thread in threads)),
+        readers=tuple(sorted(threads, key=lambda thread: thread.session)),
         donates="clone" in status,
         relay_log_synced=bool(settings["relay_log_synced"]),
         connections=int(status.get("Threads_connected", 0)),

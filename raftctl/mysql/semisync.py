@@ -66,6 +66,14 @@ def become_source(conn: Connection, required_acks: int, *, spare: Collection[int
         conn.wait_until("semi-sync to be active", lambda: _status(conn, "source_status") == "ON", timeout)
 
 
+def raise_acks(conn: Connection, required_acks: int, *, timeout: float) -> None:
+    """Make commits wait for at least `required_acks` replicas. Never lowers the number."""
+    count = "rpl_semi_sync_source_wait_for_replica_count"
+    conn.execute(
+        f"SET GLOBAL {count} = GREATEST(CAST(@@GLOBAL.{count} AS SIGNED), %s)", (required_acks,), timeout=timeout
+    )
+
+
 def _set_up_source(conn: Connection, required_acks: int, *, timeout: float) -> None:
     """Set `required_acks`, then enable semi-sync, so that no commit uses an old count."""
     conn.execute(

@@ -10,6 +10,7 @@ import msgspec
 
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, is_own, policy_privileges
@@ -18,6 +19,7 @@ from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import is_cloning
 from raftctl.mysql.errors import AccessDenied, StatementTimeout
 from raftctl.mysql.group import read_view
+from raftctl.mysql.readers import read_all
 from raftctl.mysql.server_config import METADATA_LOCKS
 from raftctl.mysql.version import ServerVersion
 
@@ -52,14 +54,6 @@ class ReplicationChannel(msgspec.Struct, frozen=True):
     source_port: int
     delay_seconds: int = 0
     source_uuid: str = ""  # "" if it has never connected
-
-
-class Replica(msgspec.Struct, frozen=True):
-    """A server that replicates from this one. `host` is its report_host, which may be empty."""
-
-    server_uuid: str
-    server_id: int
-    host: str = ""
 
 
 class Plugin(msgspec.Struct, frozen=True):
@@ -103,7 +97,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     # Filters are pairs of option and rule, such as ("replicate_do_db", "app"). None if unknown.
     replication_filters: tuple[tuple[str, str], ...] | None = ()
     binlog_filters: tuple[tuple[str, str], ...] | None = ()
-    replicas: tuple[Replica, ...] = ()
+    readers: tuple[Reader, ...] = ()
     semi_sync_clients: int = 0  # how many replicas acknowledge to this server
     acknowledges: bool = False  # this server acknowledges to its source
     has_grant_tables: bool = True
@@ -194,9 +188,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         ),
         replication_filters=_replication_filters(conn, variables),
         binlog_filters=_binlog_filters(conn, variables),
-        replicas=tuple(
-            Replica(row["Replica_UUID"], row["Server_Id"], row["Host"]) for row in conn.query("SHOW REPLICAS")
-        ),
+        readers=read_all(conn),
         semi_sync_clients=sum(int(status.get(f"Rpl_semi_sync_{role}_clients", 0)) for role in ("source", "master")),
         acknowledges=any(status.get(f"Rpl_semi_sync_{role}_status") == "ON" for role in ("replica", "slave")),
         has_redo_log=status.get("Innodb_redo_log_enabled") != "OFF",

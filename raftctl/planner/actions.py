@@ -98,6 +98,18 @@ class BecomeSource(Action, frozen=True):
     acks: int
 
 
+class RaiseAcks(Action, frozen=True):
+    """Make commits wait for at least `acks` acknowledgements. That is safe in any state, so it waits for nothing."""
+
+    acks: int
+
+
+class DisconnectReaders(Action, frozen=True):
+    """End these dump threads."""
+
+    sessions: tuple[int, ...]
+
+
 class SourceOff(Action, frozen=True):
     pass
 
@@ -239,6 +251,8 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     PointTo: "connect replication to the primary",
     SetAcknowledging: "configure semi-sync for a replica",
     BecomeSource: "configure semi-sync for a primary",
+    RaiseAcks: "wait for more acknowledgements",
+    DisconnectReaders: "disconnect an outside replica",
     SourceOff: "turn off semi-sync as a source",
     LockAccounts: "lock or unlock replication accounts",
     KeepAccounts: "update the replication accounts",

@@ -6,11 +6,12 @@ for the other controllers. The caller runs the plan's actions one by one. After 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import msgspec
 
+from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
@@ -28,6 +29,7 @@ from raftctl.planner.actions import (
     StartApplier,
 )
 from raftctl.planner.engines import MysqldRules, rules_for
+from raftctl.planner.outside_acks import OutsideAcks
 from raftctl.planner.pace import RETRY_SECONDS, Pace
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.proofs import Answer, Proofs
@@ -70,6 +72,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     incomplete: bool = False
     unverified: bool = False
     errant: GTIDSet = GTIDSet()
+    reports: Mapping[str, MemberReport] = {}
     password_in_use: bool = True
     disk_waits_seconds: float = 0.0
     unanswered_seconds: float = 0.0
@@ -109,6 +112,7 @@ class Memory:
         self._opened_at = float("-inf")
         self._pace = Pace()
         self._commits = StalledCommits()
+        self.outside_acks = OutsideAcks()
         self._slow_group = slow_group()
         self._stalled_group = stalled_group()
         self._applier = stalled_applier()
@@ -126,6 +130,9 @@ class Memory:
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
         seen, self._is_starting = probe.observation, known.started_read_only
+        if seen is not None:
+            seen = self.outside_acks.note(state, seen, known.reports, stalled=self._commits.is_due(now), now=now)
+            probe = msgspec.structs.replace(probe, observation=seen)
         for detector in (
             self._commits,
             self._slow_group,
@@ -145,7 +152,7 @@ class Memory:
             plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
         if seen is not None and not plan.actions:
             self._lock_wait = False  # no action needs the lock now
-        self.report = self._make_report(state, probe, plan, context, known)
+        self.report = self._make_report(state, probe, plan, context, known, now)
         return plan
 
     def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
@@ -154,10 +161,11 @@ class Memory:
         With semi-sync, the action fences mysqld. With Group Replication, it kills mysqld, which then restarts."""
         hangs = known.unanswered_seconds >= HANGING_SECONDS
         if rules.needs_lease:
-            # Fencing may kill mysqld, and recovery is slow. So if no member can take over, wait HANGING_SECONDS first.
+            # Fencing may kill mysqld, and recovery is slow. So wait HANGING_SECONDS, unless others can commit.
             # Never fence mysqld while it starts, because a long relay log can make every start slow.
             is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)
-            has_successor = state.is_failover_automatic and len(state.sync_set) > 1
+            replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
+            has_successor = state.is_failover_automatic and can_commit(state, replicas)
             is_failed = self._me == state.primary and (has_successor or hangs)
             return (Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
         # A failover never kills the mysqld that it promotes, because some writes may exist only in its memory.
@@ -176,6 +184,8 @@ class Memory:
             commits_stalled=self._commits.is_due(now) or self._slow_group.is_due(now),
             group_stalled=self._stalled_group.is_due(now),
             replica_connected=self._commits.replica_connected,
+            outside_acks=self.outside_acks.extra,
+            outsiders_in_the_way=self.outside_acks.in_the_way,
             held_up=self._lock_wait or self._applier.is_due(now),
             retry_applier=self._applier_backoff.is_over(now),
             stays_closed=self._closed.is_due(now),
@@ -191,7 +201,13 @@ class Memory:
         )
 
     def _make_report(
-        self, state: ClusterState, probe: ProbeResult, plan: LocalPlan, context: LocalContext, known: Circumstances
+        self,
+        state: ClusterState,
+        probe: ProbeResult,
+        plan: LocalPlan,
+        context: LocalContext,
+        known: Circumstances,
+        now: float,
     ) -> MemberReport:
         seen = probe.observation
         rules = self._rules(state.engine)
@@ -206,6 +222,7 @@ class Memory:
             locked=(context.proofs.locked or ()) if state.primary == self._me else (),
             source_acks=rules.proven_acks(state, self._me, seen, context) if seen else None,
             killed=known.killed,
+            has_outside_acks=self.outside_acks.are_about(now),
             mysql=self._facts(state, probe, plan, known),
             note=self._error(plan) or known.note or plan.note,
         )

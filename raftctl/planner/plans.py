@@ -39,6 +39,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     `commits_stalled`: the same commits have been waiting for a while, for replicas or for the MySQL group.
     `group_stalled`: on the primary of a MySQL group, even raftctl's empty test transaction hangs.
     `replica_connected`: another replica that can acknowledge has connected while commits were waiting.
+    `outside_acks`: how many acknowledgements a commit needs besides `state.source_acks`, because of outsiders.
+    `outsiders_in_the_way`: the sessions of outsiders for which commits wait, although enough members have them.
     `held_up`: either the last action timed out waiting for a lock, or the applier has work but makes no progress.
     `retry_applier`: the applier stopped with an error, and it is time to start it again.
     `stays_closed`: the primary of a MySQL group stays read-only, although it has nothing left to apply.
@@ -58,6 +60,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     commits_stalled: bool = False
     group_stalled: bool = False
     replica_connected: bool = False
+    outside_acks: int = 0
+    outsiders_in_the_way: tuple[int, ...] = ()
     held_up: bool = False
     retry_applier: bool = False
     stays_closed: bool = False

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
 
@@ -22,6 +22,7 @@ class _Kept(msgspec.Struct):
     marked: MemberReport  # becomes `earlier` when it is CAUGHT_UP_SECONDS old
     marked_at: float
     earlier: MemberReport | None = None
+    shut_out_since: float | None = None
 
 
 class ReportBook:
@@ -43,7 +44,23 @@ class ReportBook:
         marked, marked_at, earlier = (kept.marked, kept.marked_at, kept.earlier) if kept else (report, now, None)
         if now - marked_at >= CAUGHT_UP_SECONDS:
             marked, marked_at, earlier = report, now, marked
-        self._kept[report.member] = _Kept(report, now, heard_since, receiving_at, first, marked, marked_at, earlier)
+        shut_out = self._shut_out_since(report, state, now)
+        self._kept[report.member] = _Kept(
+            report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out
+        )
+
+    def _shut_out_since(self, report: MemberReport, state: ClusterState, now: float) -> float | None:
+        """Return since when the member hears the primary's controller, but cannot connect to its working mysqld."""
+        primary, kept = self.latest(state.primary), self._kept.get(report.member)
+        if primary is None or primary.mysql is None or primary.mysql.state is not MySQLState.PRIMARY:
+            return None
+        channel = report.observation.channel if report.observation else None
+        if channel is None or channel.source != state.members[state.primary].mysql or not channel.gets_no_answer:
+            return None
+        if not report.hears_primary or primary.unanswered_seconds >= state.settings.election_timeout:
+            return None
+        goes_on = kept and kept.report.epoch == report.epoch and now - kept.at < state.settings.silence_deadline
+        return kept.shut_out_since if kept and goes_on and kept.shut_out_since is not None else now
 
     def attend(self, now: float, *, gap_max: float) -> None:
         """Record that this process is running. Call it regularly, and before each `view`.
@@ -63,6 +80,9 @@ class ReportBook:
         kept = self._kept.get(member)
         return kept.report if kept else None
 
+    def all_latest(self) -> dict[str, MemberReport]:
+        return {name: kept.report for name, kept in self._kept.items()}
+
     def view(
         self,
         *,
@@ -81,6 +101,7 @@ class ReportBook:
                     heard_seconds=now - kept.heard_since,
                     receiving_age=now - kept.receiving_at,
                     hung_up_seconds=hung_up.get(name),
+                    shut_out_seconds=0.0 if kept.shut_out_since is None else kept.at - kept.shut_out_since,
                     first=kept.first,
                     earlier=kept.earlier,
                 )
@@ -113,6 +134,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.fenced_epoch,
         report.locked,
         report.source_acks,
+        report.has_outside_acks,
         report.note,
         mysql.state,
         mysql.errant,

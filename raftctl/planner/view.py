@@ -24,6 +24,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `receiving_age`: time since the last report that showed a working replication connection to any primary.
     `hung_up_seconds`: time since the member's controller closed its connection to the leader, or died.
         None if the member is connected. Also None if the leader closed the connection.
+    `shut_out_seconds`: how long the member has tried in vain to connect to a primary that works.
     `first`: the first report after the last change in `report.version`, `report.locked` or `report.source_acks`.
         It tells which transactions the member had at that moment.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet."""
@@ -33,6 +34,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     heard_seconds: float = float("inf")
     receiving_age: float = float("inf")
     hung_up_seconds: float | None = None
+    shut_out_seconds: float = 0.0
     first: MemberReport | None = None
     earlier: MemberReport | None = None
 

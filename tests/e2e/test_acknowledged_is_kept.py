@@ -12,7 +12,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.mysql.client import connect
 from raftctl.mysql.observe import observe
-from raftctl.planner.semi_sync.failover import RESTART_SECONDS
+from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.dba import dba_of

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
@@ -138,4 +140,39 @@ def test_no_second_failover_of_the_same_cause_in_the_cooldown_unless_the_primary
             stage.wait_healthy()
     finally:
         assert stage.raftctl("config", "set", "failover.cooldown=60s", "--yes").returncode == 0
+    stage.verify(writer)
+
+
+def test_a_primary_behind_a_firewall_is_replaced(stage: Stage) -> None:
+    old = stage.healthy_primary()
+    space, port = stage.sandbox.layout.network().namespace(old), str(stage.endpoint(old).port)
+
+    def answers_from_the_port(verb: str) -> None:
+        rule = ("rule", verb, "ipproto", "tcp", "sport", port, "blackhole")
+        subprocess.run(("ip", "-n", space, *rule), check=True, timeout=10)
+
+    with stage.writing() as writer:
+        answers_from_the_port("add")
+        try:
+            stage.wait_new_primary(old)
+            assert writer.wait_for(20, 60), stage.story()
+        finally:
+            answers_from_the_port("del")
+    stage.verify(writer)
+
+
+def test_a_stall_causes_no_failover_after_which_writes_would_wait(stage: Stage) -> None:
+    primary = stage.healthy_primary()
+    lost = next(name for name in stage.sandbox.layout.names if name != primary)
+    with stage.writing(patience=30.0) as writer:
+        stage.sandbox.kill(lost, Target.MYSQLD, restart=False)
+        before = stage.wait(lambda s: lost not in s.durability.sync_set, "it has left the sync set")
+        stage.sandbox.freeze(primary, Target.MYSQLD)
+        try:
+            stage.wait(lambda s: IssueCode.MYSQLD_UNRESPONSIVE in {i.code for i in s.issues}, "the stall is seen")
+        finally:
+            stage.sandbox.thaw(primary, Target.MYSQLD)
+        assert writer.wait_for(20, 60), stage.story()
+        assert (stage.status().epoch, writer.errors) == (before.epoch, [])
+        stage.sandbox.start(lost, Target.MYSQLD)
     stage.verify(writer)

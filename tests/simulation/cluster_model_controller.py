@@ -120,13 +120,15 @@ class Controller:
         probe = ProbeResult(self.mysqld.starts, self._world.observe(self.mysqld))
         plan = self.memory.observed(self.state, probe, self.circumstances(), now)
         actions = list(plan.actions)
+        self._world.outsiders.looked(self, actions)
         if self.mysqld.writable and self.state.primary == self.name and now >= self.lease_until:
             actions = [do.Fence("the lease is over")]
         self._send()
         self.task = Task(actions, self.state.version, self.state.epoch, self.mysqld.starts)
 
     def circumstances(self) -> Circumstances:
-        return Circumstances(confirmed=self.confirmed, lease_valid=self._world.now < self.lease_until)
+        has_lease = self._world.now < self.lease_until
+        return Circumstances(confirmed=self.confirmed, lease_valid=has_lease, reports=self.book.all_latest())
 
     def _mysqld_silent(self) -> None:
         self.task = None

@@ -36,6 +36,7 @@ class Config:
     stray_probability: float = 0.01
     weights: tuple[int, ...] = ()
     available: bool = False  # durability_policy
+    outsiders: int = 0  # replicas that are not members, but acknowledge
 
     @classmethod
     def drawn(cls, rng: random.Random) -> Config:

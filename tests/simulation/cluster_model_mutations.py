@@ -353,3 +353,26 @@ class StaleDecision(Rules):
         if isinstance(command, c.Decision):
             command = replace(command, based_on=state.version)
         return super().apply(state, command, index)
+
+
+class _WithOutsideAcks(Rules):
+    def extra(self, seen: MySQLObservation) -> int:
+        raise NotImplementedError
+
+    def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+        extra = self.extra(seen) if state.source_acks else 0
+        return decide_local(state, me, seen, replace(context, outside_acks=extra))
+
+
+class OutsidersCount(_WithOutsideAcks):
+    """R6: let the acknowledgement of a server that is not a member stand in for a member's."""
+
+    def extra(self, seen: MySQLObservation) -> int:
+        return 0
+
+
+class ForgetsOutsiders(_WithOutsideAcks):
+    """R6: wait for fewer acknowledgements as soon as an outsider has left."""
+
+    def extra(self, seen: MySQLObservation) -> int:
+        return len(seen.readers)

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
+from raftctl.cluster.readers import Reader
 
 REFUSED = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 UNREACHABLE = 2003  # CR_CONN_HOST_ERROR
@@ -117,6 +118,7 @@ class Mysqld:
         self.heard_at: float | None = None
         self.applier_running = False
         self.dump: Dump | None = None
+        self.readers: dict[str, Reader] = {}  # the outsiders that are connected
         self.gone: frozenset[str] = frozenset()
 
     def kill(self) -> None:
@@ -404,10 +406,11 @@ class Mysqld:
                 source_status=self.source_enabled,
                 required_acks=self.wait_for,
                 wait_sessions=len(self.waiting) if self.source_enabled else 0,
-                clients=clients,
+                clients=clients + len(self.readers),
                 replica_enabled=self.acknowledging,
                 replica_status=bool(self.dump and self.dump.acknowledging),
             ),
+            readers=tuple(self.readers.values()),
             donates=donates,
             relay_log_synced=self.acknowledging,
         )

@@ -322,6 +322,8 @@ MUTATIONS = (
         **_THREE,
         weights=only(kill_primary=4, slow_receiver=2, partition=2),
     ),
+    _mutation(m.OutsidersCount, "ack-set", **_THREE, outsiders=1, weights=only(partition=4, slow_receiver=2)),
+    _mutation(m.ForgetsOutsiders, "ack-set", **_THREE, outsiders=1, weights=only(partition=4, slow_receiver=2)),
     _mutation(m.RaiseAtOnce, "ack-set", script=lowered_and_raised, **_LOWERED, **_CALM),
     _mutation(m.RaiseWithoutHolders, "ack-set", script=lowered_and_raised, **_LOWERED, **_CALM),
     _mutation(m.UnsyncedHolders, "ack-set", script=raised_on_what_is_unsynced, **_LOWERED, **_CALM),

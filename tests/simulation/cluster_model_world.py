@@ -33,6 +33,7 @@ from tests.simulation.cluster_model_controller import Controller
 from tests.simulation.cluster_model_faults import Config, Faults
 from tests.simulation.cluster_model_haste import Haste
 from tests.simulation.cluster_model_mysqld import Dump, Mysqld, Transaction, Violation
+from tests.simulation.cluster_model_outsiders import Outsiders
 
 TICK = 0.25  # seconds of virtual time
 HEAL_TICKS_MAX = 600
@@ -105,6 +106,7 @@ class World:
         self._opened: dict[str, int] = {}
         self._promised: dict[str, int] = {}
         self._haste = Haste(self)
+        self.outsiders = Outsiders(self, seed)
         self.writes = True
         self.healing = False
         self._initialize(names)
@@ -293,6 +295,10 @@ class World:
                 mysqld.set_acknowledging(on)
             case do.BecomeSource(acks):
                 mysqld.become_source(acks)
+            case do.RaiseAcks(acks):
+                mysqld.wait_for = max(mysqld.wait_for, acks)
+            case do.DisconnectReaders(sessions):
+                mysqld.readers = {name: one for name, one in mysqld.readers.items() if one.session not in sessions}
             case do.SourceOff():
                 mysqld.become_source(0)
             case do.LockAccounts(members):
@@ -376,6 +382,7 @@ class World:
     def tick(self) -> None:
         self.now += TICK
         work: list[Callable[[], None]] = [self._deliver, self._lead, self._finish_clones, self._do_stray]
+        work += [self.outsiders.work] if self.config.outsiders else []
         for mysqld in self.mysqlds.values():
             work.append(lambda m=mysqld: self._work_of_mysqld(m))
             work.append(lambda m=mysqld: self._work_of_clients(m))

@@ -28,6 +28,8 @@ Checks:
     ShrinkWithoutHolders      R6    ack-set
     ShrinkWithoutOwned        R6    ack-set
     OutsidersAcknowledge      R6    ack-set
+    OutsidersCount            R6    ack-set
+    ForgetsOutsiders          R6    ack-set
     RaiseAtOnce               R6    ack-set
     RaiseWithoutHolders       R6    ack-set
     UnsyncedHolders           R2    ack-set
@@ -78,6 +80,16 @@ def test_no_seed_breaks_a_rule(batch: int) -> None:
             World(seed).run()
         except AssertionError as error:
             pytest.fail(replay(seed, error=error), pytrace=False)
+
+
+@pytest.mark.parametrize("outsiders", [1, 2])
+def test_no_seed_breaks_a_rule_beside_outsiders(outsiders: int) -> None:
+    counted = 0
+    for seed in _seeds()[outsiders::6]:
+        world = World(seed, focus={"outsiders": outsiders})
+        world.run()
+        counted += world.outsiders.acknowledgements
+    assert counted > 100
 
 
 def _by_name(mutation: Mutation) -> str:

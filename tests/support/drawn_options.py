@@ -123,7 +123,7 @@ autocommit = 0 | 1
 default_time_zone = +08:00 | +00:00
 init_connect = SET NAMES utf8mb4 | SET autocommit=0
 explicit_defaults_for_timestamp = 0 | 1
-character_set_server = utf8mb4 | utf8 | latin1
+character_set_server = utf8mb4 | utf8mb3 | latin1
 character_set_client_handshake = FALSE
 default_storage_engine = InnoDB
 disabled_storage_engines = MyISAM,BLACKHOLE,FEDERATED,ARCHIVE,MEMORY
@@ -230,6 +230,9 @@ def draw(seed: int, version: tuple[int, int, int], knows: Callable[[str], bool])
         past = Past.EMPTY  # replication would not run
         common.pop(name, None)
         own[odd_one].append((name, _OBSTACLES[name][0]))
+    formats = {common.get("binlog_format"), dict(own[odd_one]).get("binlog_format")}
+    if "STATEMENT" in formats and past is not Past.EMPTY:
+        common.pop("transaction_isolation", None)  # with READ-COMMITTED, InnoDB would have refused all writes
     repository = dice("repository").choice(["TABLE"] * 5 + ["FILE"])
     common |= dict.fromkeys(("master_info_repository", "relay_log_info_repository"), repository)
     has_obstacle |= repository == "FILE" and past is Past.REPLICATION and knows("master_info_repository")

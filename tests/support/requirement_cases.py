@@ -10,11 +10,12 @@ import msgspec
 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import Engine
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import violations
-from raftctl.mysql.server_facts import Plugin, Replica, ReplicationChannel, ServerFacts, UserTables
+from raftctl.mysql.server_facts import Plugin, ReplicationChannel, ServerFacts, UserTables
 from tests.support.bootstrap_builders import a_mysql_facts
 from tests.support.server_certificates import generated
 
@@ -89,7 +90,9 @@ _WRONG_SETTINGS = {
     "rpl_semi_sync_source_wait_no_replica": "OFF",
 }
 _FILTER = {"replication_filters": (("replicate_wild_ignore_table", "app.%"),)}
-_OUTSIDER = (Replica("uuid-1", 1), Replica("uuid-9", 9, "reports"))
+_OUTSIDER = Reader(9, "repl", "192.0.2.9", "uuid-9", 9)
+_ACKNOWLEDGING = Reader(9, "repl", "192.0.2.9", "uuid-9", 9, acknowledges=True)
+_MEMBER = Reader(1, "repl", "192.0.2.1", "uuid-1", 1, acknowledges=True)
 _NO_CLONE = frozenset({"rpl_semi_sync_source", "rpl_semi_sync_replica"})
 _CONTROL = {"connection_control_failed_connections_threshold": "3", "connection_control_max_connection_delay": "9000"}
 _VERIFYING = {
@@ -153,8 +156,8 @@ CASES = [
     Case("own-filters", _FILTER, _FILTER, GROUP),
     Case("common-filters", _FILTER, _FILTER),
     Case("init-replica", {"init_replica": "SET @a = 1; INSERT INTO audit.starts VALUES (NOW())"}),
-    Case("outside-semi-sync-replicas", {"replicas": _OUTSIDER, "semi_sync_clients": 2}, {"acknowledges": True}),
-    Case("outside-replicas", {"replicas": _OUTSIDER, "semi_sync_clients": 1}, {"acknowledges": True}),
+    Case("outside-semi-sync-replicas", {"readers": (_MEMBER, _ACKNOWLEDGING)}),
+    Case("outside-replicas", {"readers": (_MEMBER, _OUTSIDER)}),
     Case("binlog-encryption", {"binlog_encryption": "ON"}),
     Case("binlog-retention", {"binlog_expire_logs_seconds": "600"}),
     Case("relay-log-purge", {"relay_log_purge": "OFF"}),

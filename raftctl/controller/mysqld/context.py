@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -31,5 +32,6 @@ class MysqldContext:
     members: Callable[[], Mapping[str, Member]]
     password: Callable[[str, str], Secret]
     held_by: Callable[..., Awaitable[GTIDSet]]
+    reports: Callable[[], Mapping[str, MemberReport]] = dict  # each member's latest
     cluster_id: str = ""  # never the same for two clusters
     clock: Callable[[], float] = time.monotonic

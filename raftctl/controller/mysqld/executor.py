@@ -39,7 +39,7 @@ from raftctl.mysql.observe import observe
 from raftctl.mysql.profile import EngineProfile, profile_for
 from raftctl.mysql.replication import Source
 from raftctl.mysql.saved import Saved, save_transactions, saved_in
-from raftctl.mysql.sessions import end_own_sessions
+from raftctl.mysql.sessions import end_own_sessions, kill
 from raftctl.planner import actions as do
 from raftctl.planner.proofs import Answer
 from raftctl.secret import Secret
@@ -137,6 +137,11 @@ class ActionExecutor:
                 semisync.stop_waiting(conn, timeout=seconds)
             case do.BecomeSource(acks):
                 semisync.become_source(conn, acks, spare=self._spare(), timeout=seconds)
+            case do.RaiseAcks(acks):
+                semisync.raise_acks(conn, acks, timeout=seconds)
+            case do.DisconnectReaders(sessions):
+                for session in sessions:
+                    kill(conn, session)
             case do.LockAccounts(members):
                 accounts.lock_exactly(conn, members, known=self._context.members().keys(), timeout=seconds)
                 if accounts.restricts_sessions(conn):  # a new primary cannot wait for the next CheckAccounts

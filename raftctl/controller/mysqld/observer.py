@@ -16,6 +16,7 @@ import msgspec
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.readers import Reader
 from raftctl.errors import MySQLError
 from raftctl.hosts.dying_process import is_dying, watch_threads
 from raftctl.mysql.client import Connection, Endpoint, connect
@@ -24,6 +25,7 @@ from raftctl.mysql.errors import AccessDenied, ConnectionLost, ConnectTimeout, S
 from raftctl.mysql.files import ServerFiles, server_files
 from raftctl.mysql.group import avoid_privilege_lock, read_view
 from raftctl.mysql.observe import observe
+from raftctl.mysql.readers import identify
 from raftctl.planner.memory import ProbeResult
 
 PROBE_SECONDS: Final = 1.0
@@ -49,6 +51,7 @@ class Observer:
     def __post_init__(self) -> None:
         self._conn: Connection | None = None
         self._session = 0
+        self._readers: tuple[Reader, ...] = ()
         self.files: ServerFiles | None = None  # the files of the mysqld that this observer last connected to
         self.clone: CloneProgress | None = None  # the progress of the last CLONE, if the last probe asked for it
         self._silent_since: float | None = None
@@ -109,14 +112,16 @@ class Observer:
     def _look(self, conn: Connection) -> MySQLObservation:
         # Read the group's view before read_only: a server first leaves its group, and then becomes read-only.
         group = read_view(conn) if self.with_group() else None
-        return msgspec.structs.replace(observe(conn), group=group)
+        seen = observe(conn)
+        self._readers = identify(conn, seen.readers, known=self._readers)
+        return msgspec.structs.replace(seen, group=group, readers=self._readers)
 
     def _connect(self) -> Connection:
         timeout = GROUP_PROBE_SECONDS if self.with_group() else PROBE_SECONDS
         conn = connect(self.endpoint, connect_timeout=PROBE_SECONDS, timeout=timeout)
         if self.with_group():
             avoid_privilege_lock(conn)
-        self._session += 1
+        self._session, self._readers = self._session + 1, ()
         self.files = server_files(conn, timeout=PROBE_SECONDS) or self.files
         return conn
 

@@ -51,6 +51,7 @@ from raftctl.planner.reports import news
 logger = logging.getLogger(__name__)
 
 COMMIT_SECONDS: Final = 2.0
+_REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders)  # pause before the next probe
 
 
 class MysqldReconciler:
@@ -246,6 +247,7 @@ class MysqldReconciler:
             incomplete=copy is Copy.INCOMPLETE,
             unverified=copy is Copy.UNVERIFIED,
             errant=self.errant.known,
+            reports=self._context.reports(),
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
             disk_waits_seconds=self._disk_waits,
@@ -299,7 +301,7 @@ class MysqldReconciler:
                 return done or self._rebuilder.begin(action)
             if not await self._do(action, state):
                 return done
-            done = done or not isinstance(action, do.FreeWriters | do.FreeApplier)  # these two repeat: pause first
+            done = done or not isinstance(action, _REPEATING)
         return done
 
     def _still_justified(self, action: do.Action, state: ClusterState) -> bool:
@@ -371,7 +373,9 @@ class MysqldReconciler:
         This is a separate task, so it never waits for a probe or an action."""
         while True:
             state, now = self._log.state, self._context.clock()
-            needs_no_lease = not self._rules.needs_lease or (state.phase is Phase.UNINITIALIZED and not self.returns)
+            # Bootstrap makes a primary read-only just before the cluster begins: only a later probe tells its state.
+            is_before_cluster = not self._memory.report.epoch and not self.returns
+            needs_no_lease = not self._rules.needs_lease or is_before_cluster
             # An unresponsive mysqld is not exempt: it may still serve clients.
             if self._last.state is MySQLState.DOWN or not self.may_be_writable or needs_no_lease:
                 await rest(STEADY_SECONDS)  # nothing to fence until a probe finds mysqld writable
@@ -410,6 +414,10 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
             return Event.OPENED, ""
         case do.KeepSettings():
             return Event.SETTINGS_RESTORED, f"{'; '.join(action.found)}: acknowledged writes depend on these settings"
+        case do.RaiseAcks(acks):
+            return Event.OUTSIDER_COUNTED, f"an outsider uses semi-sync, so commits wait for {acks} acknowledgements"
+        case do.DisconnectReaders():
+            return Event.OUTSIDER_DISCONNECTED, "commits waited for an outsider that did not acknowledge them"
         case do.CheckAccounts() if names:
             return Event.ACCOUNTS_MISSING, f"{names}: created again"
         case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() if names:

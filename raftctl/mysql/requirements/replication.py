@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.cluster.readers import outsiders
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.requirements.row import NOT_PROMOTABLE, REFUSE, WARN, Others, Section, Server
 from raftctl.mysql.server_facts import REPLICATION_FILTERS
@@ -146,36 +147,28 @@ def _init_replica(server: Server, _: Others) -> str | None:
     return None if all(one.startswith("SET") for one in statements) else "init_replica does more than SET"
 
 
-def _outsiders(server: Server, others: Others) -> list[str]:
-    """Return the replicas of `server` that are not members. Nothing, unless every member is known."""
-    members = {other.facts.server_uuid for other in others.servers}
-    outside = [replica for replica in server.facts.replicas if others.are_all and replica.server_uuid not in members]
-    return [f"server_id {one.server_id}" + (f" at {one.host}" if one.host else "") for one in outside]
-
-
-def _has_acknowledging_outsider(server: Server, others: Others) -> bool:
-    """MySQL does not say which replicas acknowledge, only how many."""
-    attached = {replica.server_uuid for replica in server.facts.replicas}
-    members = sum(other.facts.acknowledges for other in others.servers if other.facts.server_uuid in attached)
-    return server.facts.semi_sync_clients > members
+def _outsiders(server: Server, others: Others, *, acknowledging: bool) -> str:
+    """Name the readers of `server` that are not members. Nothing, unless every member is known."""
+    found = outsiders(server.facts.readers, {other.name: other.facts.server_uuid for other in others.servers})
+    counts = server.profile.engine is Engine.SEMI_SYNC
+    return ", ".join(str(one) for one in found if others.are_all and (one.acknowledges and counts) == acknowledging)
 
 
 @ROWS.row(
     "outside-semi-sync-replicas",
-    REFUSE,
+    WARN,
     "data",
     engine=Engine.SEMI_SYNC,
     compares=True,
-    violated_if="SHOW REPLICAS lists a server that is not a member, and more replicas acknowledge than members do",
-    why="MySQL counts its acknowledgements like a member's, so a failover can lose acknowledged writes",
+    violated_if="a server that is not a member reads the binary log with semi-sync",
+    why="MySQL counts its acknowledgements like a member's. So commits wait for one more, a failover may take longer, "
+    "and writes are less safe for a moment when it connects",
     fix="on that replica, turn `rpl_semi_sync_replica_enabled` (or `rpl_semi_sync_slave_enabled`) off, also in its "
     "option file, and restart its I/O thread. Or make it a member",
 )
 def _outside_semi_sync(server: Server, others: Others) -> str | None:
-    outsiders = _outsiders(server, others)
-    if outsiders and _has_acknowledging_outsider(server, others):
-        return f"a replica that is not a member uses semi-sync ({' or '.join(outsiders)})"
-    return None
+    found = _outsiders(server, others, acknowledging=True)
+    return f"replicas that are not members use semi-sync: {found}" if found else None
 
 
 @ROWS.row(
@@ -183,15 +176,13 @@ def _outside_semi_sync(server: Server, others: Others) -> str | None:
     WARN,
     "data",
     compares=True,
-    violated_if="SHOW REPLICAS lists a server that is not a member",
+    violated_if="a replica or CDC tool that is not a member reads the binary log",
     why="raftctl does not point it to a new primary, and it may receive transactions that a failover removes",
-    fix="keep semi-sync off there, and compare its GTIDs with the new primary's after a failover. "
-    "Or add it with `raftctl_role: async`",
+    fix="see docs/outsiders.md. Or add a replica with `raftctl_role: async`",
 )
 def _outside_replicas(server: Server, others: Others) -> str | None:
-    outsiders = _outsiders(server, others)
-    is_refused = server.profile.engine is Engine.SEMI_SYNC and _has_acknowledging_outsider(server, others)
-    return f"replicas that are not members: {', '.join(outsiders)}" if outsiders and not is_refused else None
+    found = _outsiders(server, others, acknowledging=False)
+    return f"readers of the binary log that are not members: {found}" if found else None
 
 
 @ROWS.row(

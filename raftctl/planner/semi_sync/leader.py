@@ -10,7 +10,8 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.lease import better_leaders
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync.failover import choose, consider_failover, hearing, reconsider_target
+from raftctl.planner.semi_sync.diagnosis import hearing
+from raftctl.planner.semi_sync.failover import choose, consider_failover, reconsider_target
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.membership import held_in_sync_set, membership_rules
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover

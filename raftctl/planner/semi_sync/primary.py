@@ -10,6 +10,7 @@ from raftctl.planner.actions import (
     Action,
     BecomeSource,
     DisableOfflineMode,
+    DisconnectReaders,
     EnableWrites,
     EndQueries,
     Fence,
@@ -18,6 +19,7 @@ from raftctl.planner.actions import (
     FreeAccounts,
     FreeWriters,
     LockAccounts,
+    RaiseAcks,
     SetAcknowledging,
     StartApplier,
     StopReceiver,
@@ -36,6 +38,9 @@ from raftctl.planner.semi_sync.replica import INCOMPLETE
 
 
 def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    acks = state.source_acks + context.outside_acks
+    if context.outside_acks and state.source_acks <= seen.semi_sync.waits_for < acks:
+        return LocalPlan((RaiseAcks(acks),))
     if not context.confirmed:
         return LocalPlan(note="waits for a lease")
     if context.incomplete or context.unverified:  # only `raftctl force-members` promotes such a member (rule R10)
@@ -112,8 +117,9 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
     waits = seen.semi_sync.waits_for
     fewer = f"commits waited for {waits} acknowledgements" if waits < (context.proofs.source_acks or 0) else ""
     actions: list[Action] = [*keep_settings(seen, fewer if seen.writable else "")]
-    if not waits == context.proofs.source_acks == state.source_acks:
-        actions.append(BecomeSource(state.source_acks))
+    acks = state.source_acks + context.outside_acks
+    if not waits == context.proofs.source_acks == acks:
+        actions.append(BecomeSource(acks))
     if context.held_up and (not seen.writable or context.proofs.locked != state.locked):
         actions.append(FreeAccounts())
     actions += keep_accounts(state, context)
@@ -122,7 +128,7 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
     if seen.offline_mode:
         actions.append(DisableOfflineMode())
     if (seen.read_only or seen.super_read_only) and _may_open(state, seen):
-        actions.append(EnableWrites(state.source_acks))
+        actions.append(EnableWrites(acks))
     return tuple(actions)
 
 
@@ -143,9 +149,11 @@ def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalConte
     """Unblock writes that still wait, although enough replicas are connected.
 
     After a replica connects, MySQL can overlook its acknowledgements for up to a second.
-    An empty transaction ends this delay, because it triggers new acknowledgements."""
+    An empty transaction ends this delay, because it triggers new acknowledgements.
+    An outsider that hangs is disconnected, so that commits need not wait for it any more."""
     able = seen.writable and seen.semi_sync.clients >= state.source_acks
-    return (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
+    flush = (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
+    return (DisconnectReaders(context.outsiders_in_the_way), *flush) if context.outsiders_in_the_way else flush
 
 
 def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -163,8 +171,8 @@ def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalCon
 
 
 def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int | None:
-    """Return how many replicas must acknowledge a commit on this primary, None if unknown.
+    """Return how many members must acknowledge a commit on this primary, None if unknown.
 
     The number applies to every transaction that starts after the observation `seen` (rule R6)."""
     waits = seen.semi_sync.waits_for
-    return waits if state.primary == me and waits == context.proofs.source_acks else None
+    return max(0, waits - context.outside_acks) if state.primary == me and waits == context.proofs.source_acks else None

@@ -18,7 +18,7 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
-from raftctl.planner.semi_sync.failover import diagnose, infeasible
+from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 

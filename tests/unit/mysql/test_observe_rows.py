@@ -90,7 +90,9 @@ SETTINGS = {
 
 def status_rows(dump_threads: tuple[str, ...] = (), **changes: str) -> list[dict[str, Any]]:
     rows = [{"name": name, "value": value} for name, value in (STATUS | changes).items()]
-    return rows + [{"name": "dump thread", "value": user} for user in dump_threads]
+    return rows + [
+        {"name": "dump thread", "value": user, "id": n, "host": "::1:7"} for n, user in enumerate(dump_threads)
+    ]
 
 
 def channel_of(*workers: dict[str, Any], executed: str = f"{DB1}:1-5") -> Channel:

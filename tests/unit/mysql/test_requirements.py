@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
+from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import requirements, violations
-from raftctl.mysql.server_facts import Plugin, Replica, UserTables
+from raftctl.mysql.server_facts import Plugin, UserTables
 from tests.support.requirement_cases import CASES, GTIDS, Case, a_server, violated
 
 
@@ -105,7 +106,8 @@ def test_a_primary_that_does_not_show_its_filters_makes_no_replica_unfit() -> No
 
 
 def test_a_member_is_no_outsider_even_if_it_was_not_observed() -> None:
-    primary = a_server(1, replicas=(Replica("uuid-2", 2), Replica("uuid-3", 3)), semi_sync_clients=2)
+    readers = tuple(Reader(n, "repl", f"192.0.2.{n}", f"uuid-{n}", n, acknowledges=True) for n in (2, 3))
+    primary = a_server(1, readers=readers, semi_sync_clients=2)
     second, third = a_server(2, acknowledges=True), a_server(3, acknowledges=True)
     assert names(primary, second, third) == []
     assert names(primary, second, are_all=False) == []

@@ -230,7 +230,7 @@ def test_source_acks_are_proven_only_by_an_earlier_action(known: int | None, pro
 
 def fenced(state: ClusterState, *members: str, **view: object) -> ClusterView:
     reports = [a_report(m, state=state, fenced=True) for m in members]
-    return a_view(state, reports=reports, missing=["db1"], **view)  # type: ignore[arg-type]
+    return a_view(state, reports=reports, ages={"db1": 60.0}, **view)  # type: ignore[arg-type]
 
 
 def test_with_available_the_last_of_two_members_accepts_writes() -> None:

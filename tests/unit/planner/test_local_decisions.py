@@ -668,6 +668,23 @@ CASES = {
         (do.AskPrimary("db1"),),
         a_context(primary_executed=gtids("A:1-100"), receiver_epoch=1),
     ),
+    "an outsider is counted at once, even without a lease": Case(
+        STEADY, "db1", a_source(), (do.RaiseAcks(2),), a_context(outside_acks=1, confirmed=False, lease_valid=False)
+    ),
+    "a primary opens with an outsider counted": Case(
+        STEADY,
+        "db1",
+        a_source(acks=0, read_only=True),
+        (do.BecomeSource(2), do.EnableWrites(2)),
+        a_context(outside_acks=1),
+    ),
+    "an outsider that hangs is disconnected": Case(
+        STEADY,
+        "db1",
+        a_source(acks=2),
+        (do.DisconnectReaders((9,)),),
+        a_context(outside_acks=1, source_acks=2, outsiders_in_the_way=(9,)),
+    ),
     "nothing is done before the bootstrap": Case(ClusterState(), "db1", a_source(), ()),
 }
 

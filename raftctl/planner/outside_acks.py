@@ -1,0 +1,91 @@
+"""Keep an outsider's acknowledgement from standing in for a member's (rule R6).
+
+MySQL counts every reader that asks for semi-sync. With f such outsiders, k + f acknowledgements include k from members.
+
+Raising that number is always safe. Lowering it is not: MySQL remembers what a reader has acknowledged after it has
+gone, and a lower number releases these commits. So it is lowered only when k members report all that was waiting."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.readers import Reader, outsiders
+from raftctl.cluster.state import ClusterState
+
+EXPECTED_SECONDS: Final = 600.0  # an outsider that has left is expected back for this long
+
+
+class OutsideAcks:
+    """Decides how many more acknowledgements a commit needs. Times are monotonic seconds.
+
+    `extra`: that number. `in_the_way`: the sessions of outsiders for which commits wait in vain."""
+
+    def __init__(self) -> None:
+        self.extra = 0
+        self.in_the_way: tuple[int, ...] = ()
+        self._present: list[Reader] = []
+        self._counted: set[object] = set()  # the outsiders whose acknowledgements mysqld may have
+        self._were_waiting: GTIDSet | None = None  # the commits that an outsider may have acknowledged before it left
+        self._expected = 0
+        self._seen_at = float("-inf")
+
+    def are_about(self, now: float) -> bool:
+        """Whether an outsider acknowledges here, or may be back at any moment."""
+        return now - self._seen_at < EXPECTED_SECONDS
+
+    def note(
+        self,
+        state: ClusterState,
+        seen: MySQLObservation,
+        reports: Mapping[str, MemberReport],
+        *,
+        stalled: bool,
+        now: float,
+    ) -> MySQLObservation:
+        """Take an observation. Return it with only members in `semi_sync.clients`.
+
+        `reports`: each member's latest. `stalled`: the same commits have been waiting for a while."""
+        uuids = {m: told.server_uuid if (told := _observed(reports, m)) else None for m in state.data_members}
+        present = [reader for reader in outsiders(seen.readers, uuids) if reader.acknowledges] if uuids else []
+        members = max(0, seen.semi_sync.clients - len(present))
+        servers = {reader.server_uuid or reader.session for reader in present}
+        self._expect(len(servers), stalled=stalled, now=now)
+        # Wait for outsiders that are expected back too, if members can stand in for them. Then no look comes too late.
+        wanted = max(len(servers), min(self._expected, members - state.source_acks))
+        self._counted |= servers
+        safe = max(len(self._counted), seen.semi_sync.waits_for - state.source_acks)
+        if safe <= wanted or present != self._present:  # this look read `gtid_owned` before it missed the outsider
+            self._were_waiting = None
+        elif self._were_waiting is None:
+            self._were_waiting = seen.gtid_owned
+        self._present = present
+        waiting = self._were_waiting & seen.gtid_owned if self._were_waiting is not None else None
+        if not seen.semi_sync.waits_for or (waiting is not None and _are_held(state, reports, waiting)):
+            self._counted, safe = set(servers), wanted
+        self.extra = max(wanted, safe) if state.source_acks else 0
+        is_in_vain = stalled and _are_held(state, reports, seen.gtid_owned)
+        self.in_the_way = tuple(reader.session for reader in present) if is_in_vain else ()
+        return msgspec.structs.replace(seen, semi_sync=msgspec.structs.replace(seen.semi_sync, clients=members))
+
+    def _expect(self, present: int, *, stalled: bool, now: float) -> None:
+        if stalled or not self.are_about(now):  # after a stall: a member that mysqld counts as connected may be dead
+            self._expected = 0
+        if present:
+            self._expected, self._seen_at = max(self._expected, present), now
+
+
+def _observed(reports: Mapping[str, MemberReport], member: str) -> MySQLObservation | None:
+    return reports[member].observation if member in reports else None
+
+
+def _are_held(state: ClusterState, reports: Mapping[str, MemberReport], gtids: GTIDSet) -> bool:
+    """Whether enough members that may acknowledge have `gtids` on disk. That is as good as their acknowledgements."""
+    replicas = [_observed(reports, m) for m in state.sync_set if m not in (state.primary, *state.locked)]
+    holders = [seen for seen in replicas if seen and seen.semi_sync.replica_enabled and gtids <= seen.holds]
+    return not gtids or len(holders) >= state.source_acks

@@ -1,0 +1,222 @@
+"""Has the primary failed, and could a failover succeed? ARCHITECTURE.md lists the signs and their times."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftctl.cluster.commands import Cause
+from raftctl.cluster.durability import can_commit
+from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.observation import Channel, ReceiverState
+from raftctl.cluster.state import ClusterState
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync.lost_writes import lost_writes
+from raftctl.planner.semi_sync.replica import DIVERGED
+from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
+from raftctl.planner.view import ClusterView, disk_stall
+
+SHUT_OUT_SECONDS = GRACE_SECONDS - 1  # shorter, so that these replicas are still in the sync set
+RESTART_SECONDS = 30.0  # a mysqld that crashed or is restarted usually answers again within this time
+HUNG_UP_SECONDS = 0.3  # after a network error, controllers reconnect within this time
+TOGETHER_SECONDS = 2.5  # mysqld and its controller may end at slightly different times
+# A mysqld counts as frozen if it neither answers nor sends heartbeats for this fraction of the election timeout.
+# By default, a controller reports every quarter of that timeout, so the third report exceeds this limit.
+UNANSWERED_TIMEOUTS = 0.72
+UNANSWERED_SECONDS_MIN = 0.25  # the minimum with a short election timeout, because mysqld may only be busy
+
+
+class Diagnosis(msgspec.Struct, frozen=True):
+    """`stalled_seconds`: how long the fault has lasted, if it may end by itself at any moment."""
+
+    cause: Cause
+    why: str
+    stalled_seconds: float = float("inf")
+
+
+def diagnose(state: ClusterState, view: ClusterView, member: str) -> Diagnosis | None:
+    """Return why `member` counts as failed, None if it does not.
+
+    `member` is the primary. During a switchover, it is the previous primary."""
+    report = view.report(state, member)
+    if report is None:
+        if view.silent(state, member):
+            deadline = state.settings.silence_deadline
+            why = f"{member}'s controller has been silent for {deadline:g} s"
+            return Diagnosis(Cause.HOST_SILENT, why, silence_seconds(view, member))
+        return None
+    if report.mysql is None:
+        return None
+    if _cut_off(state, view, member):
+        why = f"{member}'s controller closed its connections, and replicas cannot reach its mysqld"
+        return Diagnosis(Cause.HOST_SILENT, why)
+    if report.mysql.state is MySQLState.DOWN:
+        return Diagnosis(Cause.MYSQLD_DEAD, f"mysqld of {member} is down")
+    if fell_silent := _fell_silent(state, view, member):
+        return fell_silent
+    if report.mysql.state is MySQLState.UNRESPONSIVE:
+        return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, f"mysqld of {member} does not answer", report.unanswered_seconds)
+    if waits := disk_stall(report):
+        return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, waits, report.mysql.disk_waits_seconds)
+    if refused := _refused(state, view, member):
+        why = f"max_connections of {member} is used up: {', '.join(refused)} cannot log in, and commits wait"
+        return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, why)
+    if shut_out := _shut_out(state, view, member):
+        why = f"mysqld of {member} works, but {', '.join(shut_out)} cannot reach its port"
+        return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, why)
+    up = {m: answer for m in state.sync_set if (answer := view.up(state, m))}
+    if report.version == state.version and (lost := lost_writes(state, up, member)):
+        return Diagnosis(Cause.WRITES_LOST, f"{member} has lost {lost.count()} transactions that replicas have")
+    return None
+
+
+def silence_seconds(view: ClusterView, member: str) -> float:
+    """Return how long this leader has listened for the member in vain."""
+    seen = view.members.get(member)
+    return min(seen.age if seen else float("inf"), view.listening_seconds)
+
+
+def _shut_out(state: ClusterState, view: ClusterView, member: str) -> list[str]:
+    """Return the replicas if none of them reaches the primary's port, and they could go on without the primary.
+
+    They hear its controller, so the network works: a firewall blocks this port, probably for applications too."""
+    replicas = [m for m in state.sync_set if m != member and view.up(state, m)]
+    lasted = min((view.members[m].shut_out_seconds for m in replicas), default=0.0)
+    enough = len(replicas) >= state.fence_quorum() and can_commit(state, replicas)
+    # If no failover may follow, the replicas must be able to leave the sync set (policy `available`).
+    may_follow = state.is_failover_automatic and state.required_acks > 0
+    return replicas if lasted >= SHUT_OUT_SECONDS and enough and may_follow else []
+
+
+def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
+    """Return the replicas that cannot log in to the primary because of `max_connections`.
+
+    This is a deadlock: commits wait for these replicas, and each waiting commit keeps its connection.
+    The caller ends the deadlock with a failover."""
+    channels = {m: _channel_from(state, view, m, source=member) for m in state.sync_set if m != member}
+    refused = [m for m, channel in channels.items() if channel and channel.finds_no_connection]
+    lasts = min([view.waited_seconds, *(view.members[m].receiving_age for m in refused)]) >= GRACE_SECONDS
+    if not state.required_acks or not lasts or len(refused) < max(state.fence_quorum(), 1):
+        return []
+    automatic = state.is_failover_automatic and not infeasible(state, view)
+    # The policy `available` can also end the deadlock without a failover: commits stop waiting for these replicas.
+    return refused if automatic or state.settings.durability_policy == "strict" else []
+
+
+def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the primary `member` is certainly unreachable, so a failover need not wait.
+
+    A restart of its controller alone must not cause a failover. So two things must happen at the same time:
+    - The primary's controller closes its connection to the Raft leader.
+    - Enough replicas for a failover lose their connection to the primary, and do not reconnect.
+
+    Return False if the leader's own machine was recently frozen, because that also closes connections."""
+    away = view.members[member].hung_up_seconds
+    if away is None or away < HUNG_UP_SECONDS or view.listening_seconds < state.settings.silence_deadline:
+        return False
+    told = [m for m in state.sync_set if m != member and m in view.members and view.members[m].age < away]
+    channels = {m: channel for m in told if (channel := _channel_from(state, view, m, source=member))}
+    lost = [m for m, channel in channels.items() if _lost_since(channel, view.members[m].age, away)]
+    receiving = any(channel.receiver is ReceiverState.ON for channel in channels.values())
+    return len(lost) >= max(state.fence_quorum(), 1) and not receiving
+
+
+def _fell_silent(state: ClusterState, view: ClusterView, member: str) -> Diagnosis | None:
+    """Detect a silent primary before the normal timeout, if two signals agree.
+
+    Signal 1: the primary's controller is silent, or gets no answer from mysqld. Signal 2: enough replicas get no more
+    heartbeats from that mysqld. One signal alone may only mean a restarting controller or a slow answer.
+
+    A short pause of the primary gives both signals too, and causes a needless failover. So this check fires at most
+    once per `failover.cooldown`. It never fires with `durability: async`, where a failover can lose writes."""
+    seen, settings = view.members[member], state.settings
+    silence, unanswered = silence_seconds(view, member), seen.report.unanswered_seconds
+    if silence >= settings.election_timeout:
+        why = f"{member}'s controller and mysqld have been silent for {settings.election_timeout:g} s"
+        found = Diagnosis(Cause.HOST_SILENT, why, silence)
+    elif unanswered >= max(UNANSWERED_TIMEOUTS * settings.election_timeout, UNANSWERED_SECONDS_MIN):
+        why = f"mysqld of {member} has answered neither its controller nor its replicas for {unanswered:.1f} s"
+        found = Diagnosis(Cause.MYSQLD_UNRESPONSIVE, why, unanswered)
+    else:
+        return None
+    was_silent = state.failover_cause in (Cause.HOST_SILENT, Cause.MYSQLD_UNRESPONSIVE)
+    if state.is_async or (was_silent and view.failover_seconds < settings.failover_cooldown):
+        return None
+    replicas = [m for m in state.sync_set if m != member and _speaks(state, view, m)]
+    channels = [channel for m in replicas if (channel := _channel_from(state, view, m, source=member))]
+    longest = found.stalled_seconds + TOGETHER_SECONDS
+    lost = [channel for channel in channels if _is_deaf(channel, settings.deaf_seconds, longest)]
+    heard = any(channel.hears(settings.deaf_seconds) for channel in channels)
+    return found if len(lost) >= max(state.fence_quorum(), 1) and not heard else None
+
+
+def _is_deaf(channel: Channel, shortest: float, longest: float) -> bool:
+    """Whether a replica last heard its source between `shortest` and `longest` seconds ago.
+
+    A replica that is still connecting does not count, because its source may just have restarted."""
+    heard, lost = channel.heard_seconds, channel.receiver is ReceiverState.ON or channel.cannot_connect
+    return lost and heard is not None and shortest <= heard < longest
+
+
+def _speaks(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the member's last report is younger than one election timeout."""
+    return member in view.members and view.members[member].age < state.settings.election_timeout
+
+
+def _lost_since(channel: Channel, age: float, away: float) -> bool:
+    """Whether a replica lost its source and cannot reconnect.
+
+    Only a loss at about the time when the source's controller disconnected, or later, counts.
+    The replica's report is `age` seconds old. The controller disconnected `away` seconds ago."""
+    heard = channel.heard_seconds
+    return channel.cannot_connect and heard is not None and heard + age < away + TOGETHER_SECONDS
+
+
+def _channel_from(state: ClusterState, view: ClusterView, member: str, *, source: str) -> Channel | None:
+    """Return the member's channel if its mysqld answers and replicates from `source`."""
+    report = view.up(state, member)
+    observation = report.mysql.observation if report and report.mysql else None
+    channel = observation.channel if observation else None
+    return channel if channel and channel.source == state.members[source].mysql else None
+
+
+def hearing(state: ClusterState, view: ClusterView) -> list[str]:
+    """Return the replicas in `sync_set` that recently got data or a heartbeat from the primary."""
+    replicas = [m for m in state.sync_set if m != state.primary and _speaks(state, view, m)]
+    channels = {m: _channel_from(state, view, m, source=state.primary) for m in replicas}
+    return [m for m, channel in channels.items() if channel and channel.hears(state.settings.deaf_seconds)]
+
+
+def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
+    """Return why a failover could not succeed now, None if it could.
+
+    Without this check, a hopeless failover would fence the replicas and interrupt writes for longer."""
+    if state.required_acks == 0 and not state.is_async:
+        text = f"{state.primary} accepted writes without waiting for a replica, so the replicas may lack some writes"
+        return Refusal(Reason.PRIMARY_ALONE, text)
+    up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
+    needed = state.fence_quorum()
+    if not up or len(up) < needed:
+        have = f"only {len(up)}" if up else "none"
+        text = f"a safe failover needs {max(needed, 1)} of the semi-sync replicas, but {have} can be reached"
+        return Refusal(Reason.TOO_FEW_REPLICAS, text)
+    if not any(state.required_gtids <= report.on_disk for report in up):
+        why = "no reachable replica has all transactions that the primary had when it was promoted"
+        return Refusal(Reason.LACKS_REQUIRED, why)
+    if all(map(cannot_apply, up)):
+        names = ", ".join(r.member for r in up)
+        why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/failures.md"
+        return Refusal(Reason.APPLIER_STOPPED, why)
+    return None
+
+
+def cannot_apply(report: MemberReport) -> bool:
+    """Whether the applier has work left, but stopped with an error that no retry can fix."""
+    seen = report.observation
+    return bool(seen and seen.channel and seen.channel.applier_error_code in DIVERGED) and is_far_behind(report)
+
+
+def is_far_behind(report: MemberReport) -> bool:
+    seen = report.observation
+    if seen is None or seen.channel is None or seen.gtid_received <= seen.gtid_executed:
+        return False
+    return seen.channel.applier_error_code != 0 or (seen.channel.apply_lag_seconds or 0.0) > RESTART_SECONDS

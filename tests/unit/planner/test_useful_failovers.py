@@ -1,0 +1,85 @@
+"""A failover begins when writes can go on afterwards, and waits when they cannot."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import Phase, Settings
+from raftctl.planner import actions as do
+from raftctl.planner.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.refusal import Reason
+from raftctl.planner.reports import ReportBook
+from raftctl.planner.semi_sync.failover import consider_failover, reconsider_target
+from raftctl.planner.stalls import HANGING_SECONDS
+from tests.support.planner_builders import a_channel, a_replica, a_report, a_state, a_view, gtids
+
+ONE_REPLICA = a_state(sync_set=("db1", "db2"), locked=("db3",))
+MAY_BE_ALONE = msgspec.structs.replace(ONE_REPLICA, settings=Settings(durability_policy="available"))
+CASES = [
+    (ONE_REPLICA, 2.5, False),
+    (ONE_REPLICA, HANGING_SECONDS, True),
+    (MAY_BE_ALONE, 2.5, True),
+    (a_state(), 2.5, True),
+]
+
+
+@pytest.mark.parametrize("whole_host", [True, False])
+@pytest.mark.parametrize(("state", "seconds", "begins"), CASES)
+def test_a_stall_causes_a_failover_only_if_writes_can_go_on(state, seconds, begins, whole_host):
+    hangs = a_report("db1", state=state, mysql=MySQLState.UNRESPONSIVE, unanswered_seconds=seconds)
+    view = a_view(state, ages={"db1": seconds}) if whole_host else a_view(state, reports=[hangs])
+    decided = consider_failover(state, view)
+    assert isinstance(decided, BeginFailover) if begins else decided.reason is Reason.TOO_FEW_REPLICAS
+
+
+@pytest.mark.parametrize(("state", "seconds", "fences"), CASES)
+def test_its_own_controller_is_as_patient(state, seconds, fences):
+    known = Circumstances(confirmed=True, unanswered_seconds=seconds)
+    plan = Memory("db1", 0.0).observed(state, ProbeResult(1, state=MySQLState.UNRESPONSIVE), known, seconds)
+    assert [type(action) for action in plan.actions] == ([do.Fence] if fences else [])
+
+
+def after_connecting_in_vain(state, *, seconds, error=2003, who=("db2", "db3"), hears=True, primary_from=0):
+    book = ReportBook(-60.0)
+    for now in range(seconds + 1):
+        word = MySQLState.PRIMARY if now >= primary_from else MySQLState.DOWN
+        book.add(a_report("db1", state=state, mysql=word), state, now)
+        for name in ("db2", "db3"):
+            channel = a_channel(receiver="CONNECTING", receiver_error_code=error) if name in who else a_channel()
+            book.add(a_report(name, state=state, seen=a_replica(channel=channel), hears_primary=hears), state, now)
+    return consider_failover(state, book.view(now=seconds, version_since=-60.0, failover_since=-1e9, hung_up={}))
+
+
+def test_a_primary_whose_port_is_blocked_is_replaced():
+    assert after_connecting_in_vain(a_state(), seconds=4).cause is Cause.MYSQLD_UNRESPONSIVE
+
+
+@pytest.mark.parametrize(
+    "unlike", [{"seconds": 3}, {"who": ("db2",)}, {"hears": False}, {"error": 2005}, {"primary_from": 8}], ids=str
+)
+def test_other_failures_to_connect_cause_no_failover(unlike):
+    assert after_connecting_in_vain(a_state(), **({"seconds": 9} | unlike)) is None
+
+
+def test_a_blocked_port_causes_no_failover_after_which_writes_would_wait():
+    assert after_connecting_in_vain(ONE_REPLICA, seconds=60) is None
+
+
+def test_the_old_primary_takes_over_from_one_that_cannot_apply():
+    def decided(phase, sync_set, error=1032):
+        state = a_state(primary="db2", phase=phase, sync_set=sync_set, required_gtids=gtids("A:1-100"))
+        channel = a_channel(receiver="OFF", applier_running=False, applier_error_code=error)
+        stuck = a_replica(executed="A:1-90", received="A:1-100", channel=channel)
+        reports = [
+            a_report("db2", state=state, seen=stuck),
+            a_report("db3", state=state, seen=a_replica(executed="A:1-90")),
+        ]
+        return reconsider_target(state, a_view(state, reports=reports))
+
+    assert isinstance(decided(Phase.PROMOTING, ("db2", "db3")), CompletePromotion)
+    assert decided(Phase.PROMOTING, ("db2", "db3"), error=0) is None
+    assert decided(Phase.STEADY, ("db2", "db3")) is None
+    assert decided(Phase.STEADY, ("db1", "db2", "db3")).target == "db1"
