@@ -16,11 +16,14 @@ from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.dba import dba_of
+from tests.support.hand_made import sandbox_sql
 from tests.support.locks import appliers_held, writes_held
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+
+APPLIER_ERRORS = "SELECT MAX(LAST_ERROR_NUMBER) FROM performance_schema.replication_applier_status_by_worker"
 
 
 @pytest.fixture(scope="module")
@@ -137,6 +140,31 @@ def test_a_primary_restarts_while_all_replicas_lag(stage: Stage) -> None:
         after = stage.wait_healthy()
         assert (after.primary, after.epoch) == (primary, before.epoch)
     stage.verify(writer)
+
+
+def test_the_old_primary_takes_over_from_one_that_cannot_apply(stage: Stage) -> None:
+    """Only a replica with a stray row has the last write, and finds that out after its promotion."""
+    primary, sql = stage.healthy_primary(), sandbox_sql(stage.sandbox)
+    first, second = replicas_of(stage, primary)
+    table = f"`{stage.database}`.last"
+    sql(primary, f"CREATE TABLE {table} (id INT PRIMARY KEY)")
+    stage.wait_equal(primary)
+    stray = f"SET sql_log_bin = 0; SET GLOBAL super_read_only = OFF; INSERT INTO {table} VALUES (1)"
+    sql(first, f"{stray}; SET GLOBAL super_read_only = ON")
+    with connect(stage.endpoint(first), connect_timeout=10.0, timeout=60.0) as holder:
+        holder.execute(f"LOCK TABLES {table} READ")
+        stage.sandbox.freeze(second, Target.CONTROLLER)  # it would start the receiver again
+        sql(second, "STOP REPLICA IO_THREAD")
+        sql(primary, f"INSERT INTO {table} VALUES (1), (2)")
+        stage.sandbox.kill(primary, Target.MYSQLD, restart=False)
+        stage.sandbox.thaw(second, Target.CONTROLLER)
+        stage.wait(lambda s: s.primary == first, f"{first} is chosen")
+        wait_until(lambda: sql(first, APPLIER_ERRORS) != "0", what="its applier stops", timeout=60)
+    stage.sandbox.start(primary, Target.MYSQLD)
+    stage.wait(lambda s: (s.primary, s.phase) == (primary, "steady"), f"{primary} takes over")
+    assert sql(primary, f"SELECT COUNT(*) FROM {table}") == "2"
+    assert stage.raftctl("member", "rebuild", first, "--yes").returncode == 0
+    stage.wait_healthy()
 
 
 def lag(status: ClusterStatus, member: str) -> float:
