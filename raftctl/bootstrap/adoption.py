@@ -151,7 +151,7 @@ class Adoption:
         if self._in_use and (primary.plan.restart or (self._first.seeds and primary.plan.replaces_plugins)):
             self._change_primary_early()
         elif self._first.seeds:
-            primary.load_plugin("clone")
+            primary.become_donor()
 
     def _change_primary_early(self) -> None:
         primary = self._primary

@@ -46,7 +46,7 @@ class ServerChange:
         self._progress = progress
         self._written: list[FileChange] = []
         self._is_touched = False
-        self._is_configured = False
+        self._is_configured = self._is_donor = False
         self.is_redirected = False  # bootstrap or a controller may have changed its source
         self.is_switched = False  # bootstrap or a controller may have changed read_only
         self.is_down = False  # bootstrap has stopped it, and it has not answered since
@@ -68,9 +68,14 @@ class ServerChange:
 
     # --- forward ---------------------------------------------------------------------------------------
 
-    def load_plugin(self, name: str) -> None:
+    def become_donor(self) -> None:
+        """Make only those changes of the plan that a CLONE from this server needs."""
+        self._is_donor = True
         with self.connect() as conn:
-            by_hand.set_plugins(conn, by_hand.loaded_plugins(conn) | {name}, registered=self._registered)
+            by_hand.set_plugins(conn, by_hand.loaded_plugins(conn) | {"clone"}, registered=self._registered)
+            by_hand.set_variables(
+                conn, {name: new for name, new in self.plan.online.items() if name == "max_allowed_packet"}
+            )
 
     def configure(self, *, is_idle: bool = False) -> None:
         """Write the option files, and make the changes that need no restart. A second call does nothing.
@@ -233,7 +238,7 @@ class ServerChange:
 
     def put_values_back(self) -> None:
         """Restore the variables that do not depend on the server's role."""
-        if (self._is_configured or self.is_switched) and not self.is_copy:
+        if (self._is_configured or self._is_donor or self.is_switched) and not self.is_copy:
             was = {change.name: change.old for change in reversed(self.plan.changes) if change.when is When.ONLINE}
             rest = {name: value for name, value in self._of_replication().items() if not name.endswith("_enabled")}
             with self.connect() as conn:
