@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+import msgspec
+
 from raftctl.client.api import split_address
 from raftctl.client.mysql_login import own_endpoint
 from raftctl.cluster.facts import MySQLFacts, MySQLState
@@ -18,6 +20,7 @@ from raftctl.mysql.certificates import expect
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.mysql.errors import OfflineMode, UnknownServer
 from raftctl.mysql.observe import observe
+from raftctl.mysql.readers import identify
 
 _OTHER_WAY: Final = "To query MySQL, use --via ssh"
 
@@ -39,6 +42,8 @@ def ask_mysql(
                 endpoint = _from_here(member, secrets, known)
             with connect(endpoint, connect_timeout=timeout, timeout=timeout) as connection:
                 seen = observe(connection)
+                readers = identify(connection, seen.readers, known=()) if known is None else ()  # needs privileges
+                seen = msgspec.structs.replace(seen, readers=readers)
         except OfflineMode as error:
             return MySQLFacts(state=MySQLState.FENCED, error=str(error))
         except UnknownServer as error:

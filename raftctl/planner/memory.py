@@ -131,7 +131,7 @@ class Memory:
             self.failure = ""  # the failure is from an earlier epoch
         seen, self._is_starting = probe.observation, known.started_read_only
         if seen is not None:
-            seen = self.outside_acks.note(state, seen, known.reports, stalled=self._commits.is_due(now), now=now)
+            seen = self.outside_acks.note(state, seen, known.reports, now)
             probe = msgspec.structs.replace(probe, observation=seen)
         for detector in (
             self._commits,

@@ -16,9 +16,11 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.readers import Reader, outsiders
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, Phase
 
 EXPECTED_SECONDS: Final = 600.0  # an outsider that has left is expected back for this long
+STALL_SECONDS: Final = 1.0
+CATCH_UP_SECONDS: Final = 60.0  # an outsider that returns from a disconnect works, and gets this long to catch up
 
 
 class OutsideAcks:
@@ -31,35 +33,35 @@ class OutsideAcks:
         self.in_the_way: tuple[int, ...] = ()
         self._present: list[Reader] = []
         self._counted: set[object] = set()  # the outsiders whose acknowledgements mysqld may have
+        self._knows_all = False  # until then, a higher number in mysqld may be for outsiders from before this start
         self._were_waiting: GTIDSet | None = None  # the commits that an outsider may have acknowledged before it left
         self._expected = 0
-        self._seen_at = float("-inf")
+        self._seen_at = self._blamed_at = float("-inf")
+        self._blamed: tuple[int, ...] = ()
+        self._oldest = GTIDSet()  # these commits have been waiting since `_oldest_at`
+        self._oldest_at = 0.0
 
     def are_about(self, now: float) -> bool:
         """Whether an outsider acknowledges here, or may be back at any moment."""
         return now - self._seen_at < EXPECTED_SECONDS
 
     def note(
-        self,
-        state: ClusterState,
-        seen: MySQLObservation,
-        reports: Mapping[str, MemberReport],
-        *,
-        stalled: bool,
-        now: float,
+        self, state: ClusterState, seen: MySQLObservation, reports: Mapping[str, MemberReport], now: float
     ) -> MySQLObservation:
-        """Take an observation. Return it with only members in `semi_sync.clients`.
-
-        `reports`: each member's latest. `stalled`: the same commits have been waiting for a while."""
+        """Take an observation, and each member's latest report. Return it with only members in `semi_sync.clients`."""
         uuids = {m: told.server_uuid if (told := _observed(reports, m)) else None for m in state.data_members}
         present = [reader for reader in outsiders(seen.readers, uuids) if reader.acknowledges] if uuids else []
+        servers: set[object] = {reader.server_uuid or reader.session for reader in present}
         members = max(0, seen.semi_sync.clients - len(present))
-        servers = {reader.server_uuid or reader.session for reader in present}
-        self._expect(len(servers), stalled=stalled, now=now)
+        stalled = self._stalled(seen, now)
+        self._expect(len(servers), stalled=bool(stalled), now=now)
         # Wait for outsiders that are expected back too, if members can stand in for them. Then no look comes too late.
-        wanted = max(len(servers), min(self._expected, members - state.source_acks))
+        spare = members - state.source_acks if state.phase is Phase.STEADY else 0
+        wanted = max(len(servers), min(self._expected, spare))
         self._counted |= servers
-        safe = max(len(self._counted), seen.semi_sync.waits_for - state.source_acks)
+        surplus = seen.semi_sync.waits_for - state.source_acks
+        self._knows_all |= bool(state.source_acks) and surplus <= 0
+        safe = max(len(self._counted), surplus if self.are_about(now) or not self._knows_all else 0)
         if safe <= wanted or present != self._present:  # this look read `gtid_owned` before it missed the outsider
             self._were_waiting = None
         elif self._were_waiting is None:
@@ -67,17 +69,28 @@ class OutsideAcks:
         self._present = present
         waiting = self._were_waiting & seen.gtid_owned if self._were_waiting is not None else None
         if not seen.semi_sync.waits_for or (waiting is not None and _are_held(state, reports, waiting)):
-            self._counted, safe = set(servers), wanted
+            self._counted, safe = servers, wanted
         self.extra = max(wanted, safe) if state.source_acks else 0
-        is_in_vain = stalled and _are_held(state, reports, seen.gtid_owned)
-        self.in_the_way = tuple(reader.session for reader in present) if is_in_vain else ()
+        self._blame(present if stalled and _are_held(state, reports, stalled) else [], now)
         return msgspec.structs.replace(seen, semi_sync=msgspec.structs.replace(seen.semi_sync, clients=members))
+
+    def _stalled(self, seen: MySQLObservation, now: float) -> GTIDSet:
+        """Return the commits that have been waiting for STALL_SECONDS."""
+        waiting = seen.gtid_owned if seen.semi_sync.wait_sessions else GTIDSet()
+        if not self._oldest or not self._oldest <= waiting:
+            self._oldest, self._oldest_at = waiting, now
+        return self._oldest if now - self._oldest_at >= STALL_SECONDS else GTIDSet()
 
     def _expect(self, present: int, *, stalled: bool, now: float) -> None:
         if stalled or not self.are_about(now):  # after a stall: a member that mysqld counts as connected may be dead
             self._expected = 0
         if present:
             self._expected, self._seen_at = max(self._expected, present), now
+
+    def _blame(self, awaited: list[Reader], now: float) -> None:
+        if awaited and now - self._blamed_at >= CATCH_UP_SECONDS:
+            self._blamed, self._blamed_at = tuple(reader.session for reader in awaited), now
+        self.in_the_way = tuple(reader.session for reader in awaited if reader.session in self._blamed)
 
 
 def _observed(reports: Mapping[str, MemberReport], member: str) -> MySQLObservation | None:

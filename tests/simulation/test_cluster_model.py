@@ -83,6 +83,7 @@ def test_no_seed_breaks_a_rule(batch: int) -> None:
 
 
 @pytest.mark.parametrize("outsiders", [1, 2])
+@pytest.mark.search
 def test_no_seed_breaks_a_rule_beside_outsiders(outsiders: int) -> None:
     counted = 0
     for seed in _seeds()[outsiders::6]:

@@ -45,6 +45,7 @@ class Reporter:
         self._due = asyncio.Event()
         self._seq = itertools.count(1)
         self._all_told_at = float("-inf")
+        self._server_uuid = ""
         self._told: tuple[int, MySQLFacts | None] | None = None  # the last report's content; None: never skip the next
 
     def report_now(self) -> None:
@@ -82,7 +83,9 @@ class Reporter:
         The primary always reports to all members, so that each can notice a failure. Other members report to all only
         from time to time, to save CPU time. That is enough for a new leader to know their state."""
         leader = self.raft.status().leader
-        is_for_all = not leader or self.leader.concerns_all(report)
+        uuid, before = report.observation.server_uuid if report.observation else "", self._server_uuid
+        self._server_uuid = uuid  # the primary needs it to tell this replica from an outsider
+        is_for_all = not leader or self.leader.concerns_all(report) or uuid != before
         pause = min(1.0, self.leader.settings.silence_deadline / 2)
         if not is_for_all and now - self._all_told_at < pause:
             return self._others & {leader}

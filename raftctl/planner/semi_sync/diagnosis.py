@@ -81,10 +81,9 @@ def _shut_out(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     They hear its controller, so the network works: a firewall blocks this port, probably for applications too."""
     replicas = [m for m in state.sync_set if m != member and view.up(state, m)]
     lasted = min((view.members[m].shut_out_seconds for m in replicas), default=0.0)
-    enough = len(replicas) >= state.fence_quorum() and can_commit(state, replicas)
     # If no failover may follow, the replicas must be able to leave the sync set (policy `available`).
-    may_follow = state.is_failover_automatic and state.required_acks > 0
-    return replicas if lasted >= SHUT_OUT_SECONDS and enough and may_follow else []
+    may_follow = state.is_failover_automatic and state.required_acks > 0 and can_commit(state, replicas)
+    return replicas if lasted >= SHUT_OUT_SECONDS and may_follow and not infeasible(state, view) else []
 
 
 def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:

@@ -24,10 +24,12 @@ from raftctl.planner.semi_sync.diagnosis import (
     is_far_behind,
     silence_seconds,
 )
+from raftctl.planner.semi_sync.sync_set import is_to_go
 from raftctl.planner.stalls import HANGING_SECONDS
 from raftctl.planner.view import ClusterView
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
+SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far
 LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, the watchdog has fenced mysqld or the controller is back
 APPLY_SECONDS = 5.0  # a new primary that takes longer to apply what it received may be replaced
 
@@ -59,8 +61,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     - mysqld still sends heartbeats, and a recent failover had the same cause (`failover.cooldown`)."""
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
-    replicas = [m for m in state.sync_set if m != state.primary and view.up(state, m)]
-    if diagnosis.stalled_seconds < HANGING_SECONDS and not can_commit(state, replicas):
+    if diagnosis.stalled_seconds < HANGING_SECONDS and not can_commit(state, _could_go_on(state, view)):
         why = f"too few replicas would be left to acknowledge, so it gets {HANGING_SECONDS:g} s to recover"
         return Refusal(Reason.TOO_FEW_REPLICAS, f"{diagnosis.why}. After a failover, {why}", state.primary)
     witnesses = hearing(state, view)
@@ -79,6 +80,17 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
             f"{heard}; the last failover had the same cause, so failover.cooldown ({cooldown:g} s) must pass first",
         )
     return None
+
+
+def _could_go_on(state: ClusterState, view: ClusterView) -> list[str]:
+    """Return the replicas that work, including those that a new primary would take into the sync set."""
+    reports = [view.up(state, m) for m in state.data_members if m != state.primary]
+    return [r.member for r in reports if r and (r.member in state.sync_set or _may_join(state, r))]
+
+
+def _may_join(state: ClusterState, report: MemberReport) -> bool:
+    is_sound = not (report.errant or report.damage or cannot_apply(report) or is_to_go(state, report.member))
+    return is_sound and state.required_gtids <= report.on_disk
 
 
 def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
@@ -109,7 +121,10 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
     others = [m for m in state.data_members if m != state.primary]
     done = [m for m in others if state.required_gtids <= _executed(view.up(state, m))]
     target = next((m for m in done if m in state.sync_set), "")
-    if target and not infeasible(state, view):
+    refusal = infeasible(state, view)
+    if target and (
+        refusal is None or (is_stuck and refusal.reason is Reason.PRIMARY_ALONE)
+    ):  # it can prove its own end
         why = f"{state.primary} still has {left} received transactions to apply, but {target} has applied all"
         return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
     return CompletePromotion(based_on=state.version) if done and not target and is_promoting and is_stuck else None
@@ -149,10 +164,12 @@ def _wait_for_more(
     """Return reasons to delay the promotion briefly, or None to promote now.
 
     Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
-    durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target."""
+    durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target.
+    Wait longer to promote the failed primary again: its fault may last, and no replica could replace it then."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
-    needed = made.required_acks < state.required_acks or state.target in late
-    if not needed or not late or view.waited_seconds > MORE_REPORTERS_SECONDS:
+    is_same = made.target == state.previous_primary and not state.target
+    needed = is_same or made.required_acks < state.required_acks or state.target in late
+    if not needed or not late or view.waited_seconds > (SUCCESSOR_SECONDS if is_same else MORE_REPORTERS_SECONDS):
         return None
     return [Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m) for m in late]
 

@@ -166,7 +166,9 @@ def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalCon
         return LocalPlan((*end, StopWriting()), note=f"fenced for epoch {state.epoch}")
     if state.phase is Phase.SWITCHOVER:
         free: tuple[Action, ...] = (FreeWriters(),) if context.held_up else ()
-        return LocalPlan((*_flush_acks(state, seen, context), *free, StopWriting()), note="finishes its writes")
+        acks = state.source_acks + context.outside_acks  # the last commits must not wait for an outsider that has left
+        fewer = (BecomeSource(acks),) if context.confirmed and 0 < acks < seen.semi_sync.waits_for else ()
+        return LocalPlan((*fewer, *_flush_acks(state, seen, context), *free, StopWriting()), note="finishes its writes")
     return LocalPlan((Fence(f"epoch {state.epoch} begins"),), note="is being fenced")
 
 

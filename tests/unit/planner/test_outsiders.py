@@ -10,10 +10,12 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.readers import Reader, outsiders
 from raftctl.cluster.state import Phase
 from raftctl.mysql.readers import dump_thread, with_server_ids
+from raftctl.planner import actions as do
 from raftctl.planner.outside_acks import EXPECTED_SECONDS, OutsideAcks
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose
-from tests.support.planner_builders import a_change, a_replica, a_report, a_source, a_state, a_view
+from raftctl.planner.semi_sync.local import decide_local
+from tests.support.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view
 
 STATE = a_state()
 DB2 = Reader(2, "raftctl_repl_db2", "db2", "uuid-2", acknowledges=True)
@@ -53,13 +55,13 @@ def test_a_server_id_is_given_only_if_it_is_certain():
     assert ids([msgspec.structs.replace(CDC, server_id=99), second], (99, ""), (98, "")) == [99, 98]
 
 
-def look(acks, *readers, waits, owned="", held="A:1-100", stalled=False, now=0.0):
+def look(acks, *readers, waits, owned="", held="A:1-100", now=0.0):
     """Observe the primary. `held`: what both replicas have reported."""
     clients = sum(reader.acknowledges for reader in readers)
     seen = a_source(acks=waits, clients=clients, readers=readers, owned=owned, waiting=int(bool(owned)))
     replicas = {f"db{n}": a_replica(server_uuid=f"uuid-{n}", received=held) for n in (2, 3)}
     reports = {name: a_report(name, state=STATE, seen=replica) for name, replica in replicas.items()}
-    return acks.note(STATE, seen, reports, stalled=stalled, now=now)
+    return acks.note(STATE, seen, reports, now)
 
 
 def test_each_outsider_that_acknowledges_counts_once():
@@ -71,10 +73,10 @@ def test_each_outsider_that_acknowledges_counts_once():
 def test_the_number_falls_only_when_members_have_what_waited():
     acks = OutsideAcks()
     look(acks, DB2, REPORTING, waits=2)
-    for _ in range(3):
-        look(acks, DB2, waits=2, owned="A:101", stalled=True)
+    for now in range(3):
+        look(acks, DB2, waits=2, owned="A:101", now=now)
         assert acks.extra == 1
-    look(acks, DB2, waits=2, owned="A:101-102", held="A:1-101")
+    look(acks, DB2, waits=2, owned="A:101-102", held="A:1-101", now=3)
     assert acks.extra == 0
 
 
@@ -100,30 +102,46 @@ def test_a_restarted_controller_lowers_nothing_without_proof():
     assert acks.extra == 1
 
 
+def test_without_outsiders_the_log_alone_lowers_the_number():
+    acks = OutsideAcks()
+    look(acks, DB2, waits=1)
+    look(acks, DB2, waits=2, owned="A:101")
+    assert acks.extra == 0
+
+
 @pytest.mark.parametrize(
-    ("readers", "later", "extra"),
-    [
-        ((DB2, DB3), {}, 1),
-        ((DB2,), {}, 0),
-        ((DB2, DB3), {"stalled": True}, 0),
-        ((DB2, DB3), {"now": EXPECTED_SECONDS}, 0),
-    ],
+    ("readers", "owned", "since", "extra"),
+    [((DB2, DB3), "", 0, 1), ((DB2,), "", 0, 0), ((DB2, DB3), "A:101", 0, 0), ((DB2, DB3), "", EXPECTED_SECONDS, 0)],
 )
-def test_an_outsider_is_expected_back_while_that_stops_no_write(readers, later, extra):
+def test_an_outsider_is_expected_back_while_that_stops_no_write(readers, owned, since, extra):
     acks = OutsideAcks()
     look(acks, DB2, DB3, REPORTING, waits=2)
-    for _ in range(2):
-        look(acks, *readers, waits=2, **later)
+    for now in range(2):
+        look(acks, *readers, waits=2, owned=owned, held="A:1-101", now=since + now)
     assert acks.extra == extra
 
 
-@pytest.mark.parametrize(
-    ("held", "stalled", "ended"), [("A:1-101", True, (7,)), ("A:1-100", True, ()), ("A:1-101", False, ())]
-)
-def test_an_outsider_is_disconnected_only_if_it_holds_commits_up(held, stalled, ended):
+@pytest.mark.parametrize(("held", "now", "ended"), [("A:1-101", 1, (7,)), ("A:1-100", 1, ()), ("A:1-101", 0.5, ())])
+def test_an_outsider_is_disconnected_only_if_it_holds_commits_up(held, now, ended):
     acks = OutsideAcks()
-    look(acks, DB2, REPORTING, CDC, waits=2, owned="A:101", held=held, stalled=stalled)
+    look(acks, DB2, REPORTING, CDC, waits=2, owned="A:101")
+    look(acks, DB2, REPORTING, CDC, waits=2, owned="A:101-109", held=held, now=now)
     assert acks.in_the_way == ended
+
+
+def test_an_outsider_that_returns_gets_time_to_catch_up():
+    acks, back = OutsideAcks(), msgspec.structs.replace(REPORTING, session=17)
+    ended = []
+    for now, reader in ((0, REPORTING), (1, REPORTING), (2, back), (61, back)):
+        look(acks, DB2, reader, waits=2, owned="A:101", held="A:1-101", now=now)
+        ended.append(acks.in_the_way)
+    assert ended == [(), (7,), (), (17,)]
+
+
+def test_the_last_commits_of_a_switchover_do_not_wait_for_an_outsider_that_has_left():
+    state, seen = a_change(Phase.SWITCHOVER, target="db2"), a_source(acks=2, waiting=1, owned="A:101")
+    assert decide_local(state, "db1", seen, a_context()).actions == (do.BecomeSource(1), do.StopWriting())
+    assert decide_local(state, "db1", seen, a_context(outside_acks=1)).actions == (do.StopWriting(),)
 
 
 FAILOVER = a_change(Phase.FAILOVER)

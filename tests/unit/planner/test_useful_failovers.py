@@ -12,9 +12,9 @@ from raftctl.planner import actions as do
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
-from raftctl.planner.semi_sync.failover import consider_failover, reconsider_target
+from raftctl.planner.semi_sync.failover import choose, consider_failover, reconsider_target
 from raftctl.planner.stalls import HANGING_SECONDS
-from tests.support.planner_builders import a_channel, a_replica, a_report, a_state, a_view, gtids
+from tests.support.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
 
 ONE_REPLICA = a_state(sync_set=("db1", "db2"), locked=("db3",))
 MAY_BE_ALONE = msgspec.structs.replace(ONE_REPLICA, settings=Settings(durability_policy="available"))
@@ -30,7 +30,8 @@ CASES = [
 @pytest.mark.parametrize(("state", "seconds", "begins"), CASES)
 def test_a_stall_causes_a_failover_only_if_writes_can_go_on(state, seconds, begins, whole_host):
     hangs = a_report("db1", state=state, mysql=MySQLState.UNRESPONSIVE, unanswered_seconds=seconds)
-    view = a_view(state, ages={"db1": seconds}) if whole_host else a_view(state, reports=[hangs])
+    how = {"ages": {"db1": seconds}} if whole_host else {"reports": [hangs]}
+    view = a_view(state, missing=state.locked, **how)
     decided = consider_failover(state, view)
     assert isinstance(decided, BeginFailover) if begins else decided.reason is Reason.TOO_FEW_REPLICAS
 
@@ -40,6 +41,17 @@ def test_its_own_controller_is_as_patient(state, seconds, fences):
     known = Circumstances(confirmed=True, unanswered_seconds=seconds)
     plan = Memory("db1", 0.0).observed(state, ProbeResult(1, state=MySQLState.UNRESPONSIVE), known, seconds)
     assert [type(action) for action in plan.actions] == ([do.Fence] if fences else [])
+
+
+def test_a_replica_outside_the_sync_set_counts_if_it_could_join():
+    assert isinstance(consider_failover(ONE_REPLICA, a_view(ONE_REPLICA, ages={"db1": 2.5})), BeginFailover)
+
+
+def test_the_failed_primary_is_not_promoted_again_just_because_it_reports_first():
+    state = a_change(Phase.FAILOVER)
+    reports = [a_report("db1", state=state, fenced=True)]
+    assert {one.member for one in choose(state, a_view(state, reports=reports, version_seconds=2.0))} == {"db2", "db3"}
+    assert choose(state, a_view(state, reports=reports, version_seconds=6.0)).target == "db1"
 
 
 def after_connecting_in_vain(state, *, seconds, error=2003, who=("db2", "db3"), hears=True, primary_from=0):
@@ -69,8 +81,10 @@ def test_a_blocked_port_causes_no_failover_after_which_writes_would_wait():
 
 
 def test_the_old_primary_takes_over_from_one_that_cannot_apply():
-    def decided(phase, sync_set, error=1032):
-        state = a_state(primary="db2", phase=phase, sync_set=sync_set, required_gtids=gtids("A:1-100"))
+    def decided(phase, sync_set, error=1032, acks=1):
+        state = a_state(
+            primary="db2", required_acks=acks, phase=phase, sync_set=sync_set, required_gtids=gtids("A:1-100")
+        )
         channel = a_channel(receiver="OFF", applier_running=False, applier_error_code=error)
         stuck = a_replica(executed="A:1-90", received="A:1-100", channel=channel)
         reports = [
@@ -83,3 +97,4 @@ def test_the_old_primary_takes_over_from_one_that_cannot_apply():
     assert decided(Phase.PROMOTING, ("db2", "db3"), error=0) is None
     assert decided(Phase.STEADY, ("db2", "db3")) is None
     assert decided(Phase.STEADY, ("db1", "db2", "db3")).target == "db1"
+    assert decided(Phase.STEADY, ("db1", "db2"), acks=0).target == "db1"
