@@ -25,7 +25,7 @@ from raftctl.mysql.binlog_events import (
     EventType,
     MalformedEvent,
     is_atomic_ddl,
-    is_empty_transaction,
+    is_flush,
     parse_gtid,
     parse_gtid_set,
 )
@@ -322,12 +322,12 @@ def has(gtids: GTIDSet, gtid: Interval) -> bool:
 def can_be_rolled_back(last: BinlogEvent) -> bool:
     """Whether crash recovery would fully undo a transaction if it is cut from the binary log.
 
-    `last` is the transaction's last event. True for an XID event, an atomic DDL statement, an empty transaction written
-    by raftctl, and a compressed transaction (MySQL compresses only changes to transactional tables). False for
-    everything else, for example a write to a MyISAM table."""
+    `last` is the transaction's last event. True for an XID event, an atomic DDL statement, a FLUSH statement, and a
+    compressed transaction (MySQL compresses only changes to transactional tables). False for everything else, for
+    example a write to a MyISAM table."""
     if last.type == EventType.QUERY:
         try:
-            return is_empty_transaction(last.body) or is_atomic_ddl(last.body)
+            return is_flush(last.body) or is_atomic_ddl(last.body)
         except (MalformedEvent, struct.error):
             return False
     return last.type in (EventType.XID, EventType.TRANSACTION_PAYLOAD)

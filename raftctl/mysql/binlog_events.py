@@ -12,6 +12,7 @@ import uuid
 from typing import Final, NamedTuple
 
 from raftctl.cluster.gtid import NUMBER_MAX, GTIDSet, Interval
+from raftctl.mysql.statements import Statement
 
 _TAGGED_SET = 1  # the format of a GTID set with tags
 _GTID_FIXED = struct.Struct("<B16sQBqq")  # flags, UUID, number, type of the logical clock, two clock values
@@ -155,10 +156,10 @@ def _parse_tagged(reader: Reader) -> GTIDEvent:
     return GTIDEvent(_interval(_uuid(source), tag, number, number), length)
 
 
-def is_empty_transaction(body: bytes) -> bool:
-    """Whether a QUERY event holds raftctl's EMPTY_TRANSACTION statement."""
+def is_flush(body: bytes) -> bool:
+    """Whether a QUERY event holds a FLUSH statement, such as raftctl's EMPTY_TRANSACTION. None changes data."""
     _, _, database, _, variables = _QUERY_FIXED.unpack_from(body)
-    return body[_QUERY_FIXED.size + variables + database + 1 :] == EMPTY_TRANSACTION.encode()
+    return Statement(body[_QUERY_FIXED.size + variables + database + 1 :].decode("latin-1")).take("FLUSH")
 
 
 def is_atomic_ddl(body: bytes) -> bool:

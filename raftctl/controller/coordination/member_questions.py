@@ -11,6 +11,7 @@ from typing import Final
 
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.scheduled_events import EventList, EventName
 from raftctl.controller.coordination.calls import Calls
 from raftctl.controller.coordination.messages import (
     AskMember,
@@ -29,13 +30,14 @@ ANSWER_SECONDS: Final = 5.0
 class MemberQuestions:
     """Asks other members, and answers their questions.
 
-    Three callbacks give the answers: `holdings` returns the GTIDs of this host's mysqld or raises MySQLError, `fence`
-    fences the old primary, and `facts` returns the content of `GET /v1/member`."""
+    Four callbacks give the answers: `holdings` returns the GTIDs of this host's mysqld or raises MySQLError, `fence`
+    fences the old primary, `facts` returns the content of `GET /v1/member`, and `events` is `EventKeeper.answer`."""
 
     send: Callable[[str, bytes], bool]
     holdings: Callable[[str, bool], Awaitable[GTIDSet]]
     fence: Callable[[int], Awaitable[tuple[str, bool]]]
     facts: Callable[[], MemberFacts]
+    events: Callable[[tuple[EventName, ...]], EventList | None] = lambda _enabled: None
 
     def __post_init__(self) -> None:
         self._calls = Calls[MemberAnswer](self.send)
@@ -59,6 +61,10 @@ class MemberQuestions:
         answer = await self._ask(member, Facts(), timeout)
         return answer.facts or "it does not answer the controller that was asked"
 
+    async def events_of(self, primary: str, enabled: tuple[EventName, ...]) -> EventList | None:
+        """Return the primary's scheduled events, None if it does not tell them. See `Facts`."""
+        return (await self._ask(primary, Facts(enabled_events=enabled))).events
+
     async def _ask(self, member: str, question: MemberQuestion, timeout: float = ANSWER_SECONDS) -> MemberAnswer:
         answer = None
         with contextlib.suppress(TimeoutError):
@@ -77,5 +83,7 @@ class MemberQuestions:
             case FenceLost(epoch):
                 text, done = await self.fence(epoch)
                 return MemberAnswer(ask.request_id, done=done, text=text)
-            case Facts():
+            case Facts(enabled_events):
+                if enabled_events is not None:
+                    return MemberAnswer(ask.request_id, done=True, events=self.events(enabled_events))
                 return MemberAnswer(ask.request_id, done=True, facts=self.facts())

@@ -8,6 +8,7 @@ from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.commands import Record
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.scheduled_events import EventList, EventName
 from raftctl.cluster.state import Member, ServerCertificate
 from raftctl.controller.coordination.operations import OperationResult
 
@@ -93,7 +94,12 @@ class FenceLost(msgspec.Struct, frozen=True, tag="fence-lost"):
 
 
 class Facts(msgspec.Struct, frozen=True, tag="facts"):
-    """Ask a member for its state. The answer is the same as for `GET /v1/member`."""
+    """Ask a member for its state. The answer is the same as for `GET /v1/member`.
+
+    With `enabled_events`, a replica asks the primary for its scheduled events instead, and names those that are enabled
+    on the replica. The primary only repeats their status as it is. Release 1.0.0 ignores this field."""
+
+    enabled_events: tuple[EventName, ...] | None = None
 
 
 MemberQuestion = Holdings | FenceLost | Facts
@@ -106,13 +112,14 @@ class AskMember(msgspec.Struct, frozen=True, tag="ask-member"):
 
 
 class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
-    """The reply to AskMember. A Holdings request fills `held`; a Facts request fills `facts`."""
+    """The reply to AskMember. A Holdings request fills `held`; a Facts request fills `facts` or `events`."""
 
     request_id: int
     done: bool
     text: str = ""
     held: GTIDSet = GTIDSet()
     facts: MemberFacts | None = None
+    events: EventList | None = None
 
 
 MemberMessage = ReportMessage | MemberListMessage | LeaseGrant | Ask | LeaderAnswer | AskMember | MemberAnswer

@@ -21,7 +21,7 @@ STATE = a_state(required_gtids=gtids("A:1-50"))
 async def test_what_the_primary_lacks(held: str, found: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A restarted controller still knows it."""
     monkeypatch.setattr(errant, "FIRST_SECONDS", 0.0)
-    asked = asyncio.Event()
+    asked, changed = asyncio.Event(), asyncio.Event()
 
     async def held_by(member: str) -> GTIDSet:
         assert member == "db1"
@@ -36,10 +36,12 @@ async def test_what_the_primary_lacks(held: str, found: str, monkeypatch: pytest
         directory=tmp_path,
     )
     report = a_report("db2", state=STATE, seen=a_replica(executed="A:1-100,B:1"))
-    watch = errant.ErrantWatch(context=context, report=lambda: report, on_change=lambda: None)
+    watch = errant.ErrantWatch(context=context, report=lambda: report, on_change=changed.set)
     task = asyncio.create_task(watch.run())
     async with asyncio.timeout(10):
         await asked.wait()
+        if found:
+            await changed.wait()
     await asyncio.sleep(0)
     task.cancel()
     assert watch.known == gtids(found)

@@ -1,0 +1,183 @@
+"""Harmless errant transactions and scheduled events, through changes of primary. One cluster for each engine."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from raftctl.cluster.events import Event
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.status_model import IssueCode
+from raftctl.controller.mysqld import harmless
+from raftctl.mysql.binlog_search import end_of_log
+from raftctl.sandbox.base import Target
+from raftctl.sandbox.distribution import MySQLDistribution
+from tests.support.errant import write_errant
+from tests.support.existing_group import root
+from tests.support.stage import CALM, Stage, start_stage
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.mysql
+
+SECONDS = 40.0
+TICK = "ON SCHEDULE EVERY 1 SECOND {} DO INSERT INTO jobs.ticks (job, server) VALUES ('{}', @@server_uuid)"
+
+
+@pytest.fixture(scope="module", params=["semi-sync", "group"])
+def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> Iterator[Stage]:
+    with start_stage(namespaces=False, settings=(f"engine={request.param}", *CALM)) as made:
+        run(
+            made,
+            made.healthy_primary(),
+            "CREATE DATABASE jobs",
+            "CREATE TABLE jobs.ticks (id INT AUTO_INCREMENT PRIMARY KEY, job CHAR(9), server CHAR(36))",
+            f"CREATE EVENT jobs.early {TICK.format('', 'early')}",
+            f"CREATE EVENT jobs.never {TICK.format('DISABLE', 'never')}",
+        )
+        yield made
+
+
+def run(stage: Stage, member: str, *statements: str) -> None:
+    with root(stage.sandbox, member) as conn:
+        for statement in statements:
+            conn.execute(statement)
+
+
+def column(stage: Stage, member: str, query: str) -> set[str]:
+    with root(stage.sandbox, member) as conn:
+        return {next(iter(row.values())) for row in conn.query(query)}
+
+
+def is_group(stage: Stage) -> bool:
+    return stage.status().engine == "group"
+
+
+def replicas(stage: Stage, primary: str) -> list[str]:
+    return [name for name in stage.sandbox.layout.names if name != primary]
+
+
+def own(stage: Stage, member: str) -> GTIDSet:
+    (uuid,) = column(stage, member, "SELECT @@server_uuid")
+    return stage.executed(member).restrict(uuid)
+
+
+def kinds(stage: Stage) -> list[str]:
+    return [entry.kind for entry in stage.history()]
+
+
+def wait_repaired(stage: Stage, gtids: GTIDSet) -> None:
+    stage.wait(lambda s: s.health == "ok", "healthy", SECONDS)
+    names = stage.sandbox.layout.names
+    stage.wait(lambda _: all(gtids <= stage.executed(name) for name in names), f"all have {gtids}", SECONDS)
+    assert not {"rebuild-started", "errant-transactions"} & set(kinds(stage)), stage.story()
+
+
+def wait_for_events(stage: Stage, *jobs: str) -> None:
+    """Wait until exactly these events run on the primary, and none is enabled elsewhere."""
+    primary = stage.healthy_primary()
+    run(stage, primary, "DELETE FROM jobs.ticks")
+    ticks = "SELECT job FROM jobs.ticks WHERE server = @@server_uuid"
+    stage.wait(lambda _: column(stage, primary, ticks) == set(jobs), f"{jobs} run", SECONDS)
+    enabled = "SELECT CONCAT(EVENT_NAME, ' ', DEFINER) FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'"
+    assert column(stage, primary, enabled) == {f"{job} root@localhost" for job in jobs}
+    others = replicas(stage, primary)
+    stage.wait(lambda _: not any(column(stage, name, enabled) for name in others), "replicas run no event", SECONDS)
+
+
+def purge_when_proven(stage: Stage, member: str) -> GTIDSet:
+    wrote, proof = own(stage, member), stage.sandbox.directory / member / "state" / harmless.FILE
+    wait_until(lambda: proof.exists() and f'"gtids":"{wrote}"' in proof.read_text(), what="the proof")
+    with root(stage.sandbox, member) as conn:
+        conn.execute("PURGE BINARY LOGS TO %s", (end_of_log(conn).file,))
+        assert wrote <= GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_purged"))
+    return wrote
+
+
+def test_log_rotation_on_a_replica_is_repaired(stage: Stage) -> None:
+    member = replicas(stage, stage.healthy_primary())[0]
+    if is_group(stage):  # a member of a group writes errant transactions only while it is outside
+        stage.sandbox.freeze(member, Target.WATCHDOG)
+        stage.sandbox.freeze(member, Target.CONTROLLER)
+        run(stage, member, "STOP GROUP_REPLICATION")
+    run(stage, member, "FLUSH SLOW LOGS", "FLUSH PRIVILEGES", "FLUSH LOGS")
+    errant = own(stage, member)
+    if is_group(stage):
+        stage.sandbox.thaw(member, Target.CONTROLLER)
+        stage.sandbox.thaw(member, Target.WATCHDOG)
+    assert errant.count() == 2
+    wait_repaired(stage, errant)
+    assert stage.wait_for_entries("errant-repaired", member)
+
+
+def test_the_primary_dies_after_log_rotation_and_a_new_event(stage: Stage) -> None:
+    """The primary's controller sees neither. With semi-sync, the replicas also purge what they wrote."""
+    old = stage.healthy_primary()
+    others, in_group, errant = replicas(stage, old), is_group(stage), GTIDSet()
+    for name in others:
+        run(stage, name, "SET GLOBAL event_scheduler = OFF")
+    if not in_group:
+        assert stage.raftctl("pause", "--yes").returncode == 0
+    stage.sandbox.freeze(old, Target.CONTROLLER)
+    run(stage, old, "SET GLOBAL event_scheduler = OFF")  # no more writes, so that no member needs a purged file
+    stage.wait_equal(old)
+    for name in () if in_group else others:
+        run(stage, name, "FLUSH SLOW LOGS", "FLUSH BINARY LOGS")
+    run(stage, old, f"CREATE EVENT jobs.late {TICK.format('', 'late')}", "FLUSH SLOW LOGS")
+    stage.sandbox.kill(old, Target.HOST)
+    for name in () if in_group else others:
+        errant |= purge_when_proven(stage, name)
+    if not in_group:
+        wait_until(lambda: stage.raftctl("resume", "--yes").returncode == 0, what="the end of the pause")
+    stage.wait(lambda s: s.primary in others and s.phase == "steady", "a failover", SECONDS)
+    stage.sandbox.start(old, Target.HOST)
+    wait_repaired(stage, errant)
+    wait_for_events(stage, "early", "late")
+
+
+def test_a_switchover_keeps_what_the_dba_disabled(stage: Stage) -> None:
+    old = stage.healthy_primary()
+    target = replicas(stage, old)[-1]
+    warnings = kinds(stage).count(Event.EVENTS_NOT_ENABLED)
+    run(stage, old, "ALTER EVENT jobs.early DISABLE")
+    run(stage, target, "FLUSH ERROR LOGS")
+    stage.make_primary(target)
+    wait_repaired(stage, own(stage, target))
+    wait_for_events(stage, "late")
+    assert kinds(stage).count(Event.EVENTS_NOT_ENABLED) == warnings, stage.story()
+
+
+def test_a_memory_table_after_a_restart_and_then_a_real_write(stage: Stage) -> None:
+    primary = stage.healthy_primary()
+    member = replicas(stage, primary)[0]
+    if not is_group(stage):  # a group has only InnoDB tables, and checks each write of a member
+        run(stage, primary, "CREATE TABLE jobs.cache (a INT) ENGINE = MEMORY", "INSERT INTO jobs.cache VALUES (1)")
+        written = stage.executed(primary)
+        wait_until(lambda: written <= stage.executed(member), what="the table")
+        before = own(stage, member)
+        stage.sandbox.kill(member, Target.MYSQLD)
+        stage.wait(lambda s: s.health != "ok", "the crash is noticed", SECONDS)
+        stage.wait_healthy()
+        run(stage, member, "SELECT * FROM jobs.cache")
+        assert own(stage, member) - before
+        wait_repaired(stage, own(stage, member))
+        errant = write_errant(stage, member)
+        stage.wait(lambda s: any(i.code == IssueCode.ERRANT_TRANSACTIONS for i in s.issues), "the write is found")
+        assert not errant & stage.executed(primary)
+    assert stage.raftctl("member", "rebuild", member, "--yes").returncode == 0
+    wait_for_events(stage, "late")
+    assert not own(stage, member), "the copy of the event has not run"
+
+
+def test_events_run_after_a_power_failure(stage: Stage) -> None:
+    """With semi-sync, the primary stays away until another member has taken over. A group needs all members."""
+    old, in_group = stage.healthy_primary(), is_group(stage)
+    run(stage, old, "ALTER EVENT jobs.early ENABLE")
+    for name in stage.sandbox.layout.names:
+        stage.sandbox.kill(name, Target.HOST)
+    for name in replicas(stage, old):
+        stage.sandbox.start(name, Target.HOST)
+    if not in_group:
+        stage.wait_new_primary(old)
+    stage.sandbox.start(old, Target.HOST)
+    wait_for_events(stage, "early", "late")
