@@ -83,8 +83,11 @@ class Event(enum.StrEnum):
     DATA_DAMAGED = "data-damaged", Severity.CRITICAL
     ERRANT_TRANSACTIONS = "errant-transactions", Severity.WARNING
     ERRANT_TRANSACTIONS_GONE = "errant-transactions-gone", Severity.INFO
+    ERRANT_REPAIRED = "errant-repaired", Severity.INFO
     ERRANT_SAVED = "errant-saved", Severity.WARNING
     ERRANT_NOT_SAVED = "errant-not-saved", Severity.CRITICAL
+    EVENTS_ENABLED = "scheduled-events-enabled", Severity.INFO
+    EVENTS_NOT_ENABLED = "scheduled-events-not-enabled", Severity.WARNING
     REBUILD_STARTED = "rebuild-started", Severity.WARNING
     REBUILT = "rebuilt", Severity.INFO
     WATCHDOG_DOWN = "watchdog-down", Severity.CRITICAL

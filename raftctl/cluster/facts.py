@@ -47,6 +47,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     saved: str = ""
     needs_rebuild: str = ""
     incomplete: bool = False
+    harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`); never in `errant`
 
     @property
     def disk_stalled(self) -> bool:
@@ -123,6 +124,10 @@ class MemberReport(msgspec.Struct, frozen=True):
     @property
     def errant(self) -> GTIDSet:
         return self.mysql.errant if self.mysql else GTIDSet()
+
+    @property
+    def harmless(self) -> GTIDSet:
+        return self.mysql.harmless if self.mysql else GTIDSet()
 
     @property
     def damage(self) -> str:

@@ -38,6 +38,7 @@ from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.fencing import own_endpoint
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
+from raftctl.controller.mysqld.scheduled_events import EventKeeper
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.controller.process import clock
@@ -118,6 +119,7 @@ class Node:
             questions=self.questions,
             poke=self._poke,
         )
+        self._events: EventKeeper | None = None
         self.reconciler, self.watchdog = self._make_mysqld_parts()
         hooks = Hooks(
             me=self.name,
@@ -198,6 +200,8 @@ class Node:
             on_change=self._reporter.report_now,
             returns=self._current.incarnation > incarnation.FIRST,
         )
+        self._events = EventKeeper(context, report=self.report, ask=self.questions.events_of)
+        self.questions.events = self._events.answer
         watchdog = WatchdogLink(
             files=WatchdogFiles(self._directory),
             services=context.services,
@@ -264,8 +268,11 @@ class Node:
             tasks["watching mysqld"] = self.reconciler.run
             tasks["watching the lease"] = self.reconciler.watch_lease
             tasks["checking for errant transactions"] = self.reconciler.errant.run
+            tasks["examining errant transactions"] = self.reconciler.harmless.run
             tasks["checking for damaged data"] = self.reconciler.corruption.run
             tasks["comparing certificates"] = self.reconciler.certificate.run
+        if self._events is not None:
+            tasks["keeping scheduled events"] = self._events.run
         if self.watchdog is not None:
             tasks["watching the watchdog"] = self.watchdog.run
         return tasks

@@ -6,6 +6,8 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl.cluster.gtid import GTIDSet
+
 
 class Action(msgspec.Struct, frozen=True, tag_field="action"):
     """The base class of all actions.
@@ -138,6 +140,15 @@ class EnableWrites(Action, frozen=True):
     acks: int
 
 
+class CommitEmpty(Action, frozen=True):
+    """Commit empty transactions under the GTIDs of another member's harmless errant transactions.
+
+    `as_primary`: the commits wait for acknowledgements, so the action may end before all are done."""
+
+    gtids: GTIDSet
+    as_primary: bool = False
+
+
 class FlushPendingAcks(Action, frozen=True):
     """Commit an empty transaction, to release commits whose acknowledgement was lost.
 
@@ -233,6 +244,7 @@ OPENING = (  # the actions that allow writes, replication or acknowledgements
     FoundGroup,
     JoinGroup,
     ForceGroup,
+    CommitEmpty,
 )
 
 GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and the log
@@ -258,6 +270,7 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     KeepAccounts: "update the replication accounts",
     EnableWrites: "make mysqld writable",
     FlushPendingAcks: "commit an empty transaction",
+    CommitEmpty: "commit empty transactions for harmless errant ones",
     DisableOfflineMode: "turn off offline_mode",
     StopWriting: "make mysqld read-only",
     Fence: "fence mysqld",

@@ -29,6 +29,7 @@ from raftctl.planner.actions import (
     StartApplier,
 )
 from raftctl.planner.engines import MysqldRules, rules_for
+from raftctl.planner.harmless import Findings, amend
 from raftctl.planner.outside_acks import OutsideAcks
 from raftctl.planner.pace import RETRY_SECONDS, Pace
 from raftctl.planner.plans import LocalContext, LocalPlan
@@ -73,6 +74,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     unverified: bool = False
     errant: GTIDSet = GTIDSet()
     reports: Mapping[str, MemberReport] = {}
+    findings: Findings = Findings()
     password_in_use: bool = True
     disk_waits_seconds: float = 0.0
     unanswered_seconds: float = 0.0
@@ -148,6 +150,7 @@ class Memory:
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
             plan = rules.decide_local(state, self._me, seen, context)
+            plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
         elif probe.state is MySQLState.UNRESPONSIVE:
             plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
         if seen is not None and not plan.actions:
@@ -195,7 +198,7 @@ class Memory:
             accounts_due=now - self._accounts_at >= ACCOUNTS_SECONDS,
             incomplete=known.incomplete,
             unverified=known.unverified,
-            errant=known.errant,
+            errant=known.errant | known.findings.harmless,
             disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
             password_in_use=known.password_in_use,
         )
@@ -234,13 +237,15 @@ class Memory:
             return MySQLFacts(MySQLState.REBUILDING, last, errant=plan.errant, incomplete=True)
         if seen is None:
             word = probe.state or (before.state if before else MySQLState.UNKNOWN)
-            return MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
+            facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
+            return msgspec.structs.replace(facts, harmless=self.report.harmless)  # it belongs to `last`
         errant = known.errant if state.primary != self._me else GTIDSet()
         return MySQLFacts(
             self._rules(state.engine).describe(state, self._me, seen),
             seen,
             error=self._error(plan),
-            errant=plan.errant | (errant & seen.gtid_executed),
+            errant=(plan.errant | (errant & seen.gtid_executed)) - known.findings.harmless,
+            harmless=known.findings.harmless,
             disk_waits_seconds=known.disk_waits_seconds,
             disk_full=known.disk_full,
             damage=known.damage,

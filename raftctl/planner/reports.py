@@ -138,6 +138,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.note,
         mysql.state,
         mysql.errant,
+        mysql.harmless,
         mysql.damage,
         mysql.needs_rebuild,
         mysql.incomplete,

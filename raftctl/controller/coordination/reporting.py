@@ -86,6 +86,7 @@ class Reporter:
         uuid, before = report.observation.server_uuid if report.observation else "", self._server_uuid
         self._server_uuid = uuid  # the primary needs it to tell this replica from an outsider
         is_for_all = not leader or self.leader.concerns_all(report) or uuid != before
+        is_for_all |= bool(report.fenced_epoch and report.harmless)  # the others need these before they follow it
         pause = min(1.0, self.leader.settings.silence_deadline / 2)
         if not is_for_all and now - self._all_told_at < pause:
             return self._others & {leader}

@@ -17,6 +17,7 @@ import msgspec
 from raftctl.cluster.events import Event
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit.pre_start_protocol import DAMAGE, Damage, known_damage
+from raftctl.durable_file import write_durably
 from raftctl.errors import MySQLError
 from raftctl.mysql import variables
 from raftctl.mysql.client import Connection, connect
@@ -69,7 +70,13 @@ class CorruptionWatch:
         if self._conn is None or self._conn.has_hung_up():
             endpoint = replace(self._context.endpoint, program=WATCHER)
             self._conn = connect(endpoint, connect_timeout=_CALL_SECONDS, timeout=_CALL_SECONDS)
-        return Damage(variables.read(self._conn, "server_uuid"), innodb_corruption(self._conn))
+        found = Damage(variables.read(self._conn, "server_uuid"), innodb_corruption(self._conn))
+        if found.text and not self.of(found.server_uuid):
+            try:  # here, because an fsync must not stall the event loop
+                write_durably(self._file, msgspec.json.encode(found))
+            except OSError as error:
+                logger.warning("cannot write %s: %s", self._file, error)
+        return found
 
     def _found(self, found: Damage, session: int) -> None:
         """Record the result of a search for damage in mysqld's error log.
@@ -86,9 +93,5 @@ class CorruptionWatch:
         self._damage = found
         why = f"InnoDB reports damaged data: {found.text}"
         logger.warning("%s", why)
-        try:
-            self._file.write_bytes(msgspec.json.encode(found))
-        except OSError as error:
-            logger.warning("cannot write %s: %s", self._file, error)
         self._context.history.add(Event.DATA_DAMAGED, why)
         self._on_change()

@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 import logging
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -35,11 +36,12 @@ from raftctl.mysql import (
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import AfterClone
 from raftctl.mysql.errors import LockWaitTimeout, NotVerified, StatementTimeout
+from raftctl.mysql.harmless import commit_empty
 from raftctl.mysql.observe import observe
 from raftctl.mysql.profile import EngineProfile, profile_for
 from raftctl.mysql.replication import Source
 from raftctl.mysql.saved import Saved, save_transactions, saved_in
-from raftctl.mysql.sessions import end_own_sessions, kill
+from raftctl.mysql.sessions import WATCHER, end_own_sessions, kill
 from raftctl.planner import actions as do
 from raftctl.planner.proofs import Answer
 from raftctl.secret import Secret
@@ -51,6 +53,7 @@ STATEMENT_SECONDS: Final = 5.0
 READ_ONLY_SECONDS: Final = 2.0
 APPLY_SLICE_SECONDS: Final = 0.5  # wait this long for the applier, then probe mysqld again
 FLUSH_SECONDS: Final = 1.0
+COMMIT_SLICE_SECONDS: Final = 0.1  # a primary commits empty transactions this long, then probes mysqld again
 ACCOUNTS_SECONDS: Final = 1.0
 START_SECONDS: Final = 5.0
 CLONE_SECONDS: Final = 24 * 3600.0
@@ -92,6 +95,9 @@ class ActionExecutor:
         Do not pass AskPrimary or Fence. For LeaveGroup, pass the cluster's `epoch` from the time of planning."""
         if isinstance(action, do.FlushPendingAcks):
             self._flush_pending_acks()
+            return None
+        if isinstance(action, do.CommitEmpty):
+            self._commit_empty(action)
             return None
         if isinstance(action, do.LeaveGroup) and action.kill:  # before _open(): mysqld may not accept connections
             self._kill(epoch)
@@ -200,6 +206,19 @@ class ActionExecutor:
             # The empty transaction waits like the other commits, or a server in offline mode refuses it. The remaining
             # actions must still run. The next attempt uses a new session.
             self._conn = None
+
+    def _commit_empty(self, action: do.CommitEmpty) -> None:
+        """Use a session that no later action waits for: a commit that waits for a replica cannot be killed."""
+        endpoint = replace(self._context.endpoint, program=WATCHER)
+        timeout, seconds = (FLUSH_SECONDS, COMMIT_SLICE_SECONDS) if action.as_primary else (STATEMENT_SECONDS,) * 2
+        with connect(endpoint, connect_timeout=CONNECT_SECONDS, timeout=timeout) as conn:
+            self._profile.prepare_session(conn)
+            try:
+                is_done = commit_empty(conn, action.gtids, seconds=seconds)
+            except StatementTimeout:  # the commit goes on
+                is_done = False
+        if not is_done and not action.as_primary:
+            raise NotVerified(f"{endpoint}: not all of them are committed yet")
 
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
         try:

@@ -109,8 +109,8 @@ class HarmlessWatch:
 
     def _others(self) -> dict[str, MemberReport]:
         context = self._context
-        names = context.log.state.members
-        return {name: report for name in names if name != context.me and (report := context.report_of(name))}
+        others = context.log.state.members.keys() - {context.me}
+        return {name: report for name, report in context.reports().items() if name in others}
 
     async def run(self) -> None:
         while True:

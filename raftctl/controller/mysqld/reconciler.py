@@ -28,6 +28,7 @@ from raftctl.controller.mysqld.errant import ErrantWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.first_write import record_first_write
+from raftctl.controller.mysqld.harmless import HarmlessWatch
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
 from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, CertificateWatch
@@ -109,7 +110,15 @@ class MysqldReconciler:
         )
 
         self.certificate = CertificateWatch(context, authorities, show=show)
-        self.errant = ErrantWatch(context=context, report=lambda: self._memory.report, on_change=self.poke)
+        self.harmless: HarmlessWatch = HarmlessWatch(
+            context,
+            report=lambda: self._memory.report,
+            on_change=self.poke,
+            on_write=lambda: self.errant.poke(),  # noqa: PLW0108 (it is made next)
+        )
+        self.errant: ErrantWatch = ErrantWatch(
+            context=context, report=lambda: self._memory.report, on_change=self.poke, harmless=self.harmless.among
+        )
         self.corruption = CorruptionWatch(context, session=lambda: self._last.session, on_change=self.poke)
         self._rebuilder = Rebuilder(
             context=context,
@@ -248,6 +257,7 @@ class MysqldReconciler:
             unverified=copy is Copy.UNVERIFIED,
             errant=self.errant.known,
             reports=self._context.reports(),
+            findings=self.harmless.findings(probe.observation),
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
             disk_waits_seconds=self._disk_waits,
@@ -275,6 +285,7 @@ class MysqldReconciler:
         self._last, before = probe, self._memory.report
         plan = self._memory.observed(state, probe, known, self._context.clock())
         report = self._memory.report
+        self.harmless.poke()
         deaf_seconds = state.settings.deaf_seconds
         if news(report, deaf_seconds) != news(before, deaf_seconds) or (not state.primary and report != before):
             self._on_change()

@@ -107,7 +107,7 @@ class EventKeeper:
             if state.phase is not Phase.STEADY or report.mysql is None or report.epoch != state.epoch:
                 continue
             leads = state.primary == self._context.me
-            if not (_can_commit(report) if leads else report.mysql.state is not MySQLState.UNKNOWN):
+            if not (_can_commit(state, report) if leads else report.mysql.state is not MySQLState.UNKNOWN):
                 continue
             if state.epoch != self._epoch:
                 self._begin_epoch(state.epoch)
@@ -275,10 +275,15 @@ class EventKeeper:
         self._saved, self._saved_at = known, now
 
 
-def _can_commit(report: MemberReport) -> bool:
+def _can_commit(state: ClusterState, report: MemberReport) -> bool:
     seen = report.observation
     is_primary = report.mysql is not None and report.mysql.state is MySQLState.PRIMARY
-    return is_primary and seen is not None and seen.writable and seen.semi_sync.clients >= seen.semi_sync.waits_for
+    return (
+        is_primary
+        and seen is not None
+        and seen.writable
+        and seen.semi_sync.clients >= min(seen.semi_sync.waits_for, state.source_acks)
+    )
 
 
 def _same_process(one: EventList, other: EventList) -> bool:

@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import threading
 import time
 import zlib
 from collections.abc import Callable, Coroutine
-from typing import Any, Final
+from concurrent.futures import Future
+from typing import Any, Final, TypeVar
 
 logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 RETRY_SECONDS: Final = 0.5
 WORKS_SECONDS: Final = 5.0  # a task that has run this long counts as working again
@@ -27,6 +31,21 @@ def in_background(coroutine: Coroutine[Any, Any, None]) -> None:
     task = asyncio.get_running_loop().create_task(coroutine)
     _background.add(task)
     task.add_done_callback(_background.discard)
+
+
+async def in_own_thread(work: Callable[[], T]) -> T:
+    """Like `asyncio.to_thread`, for work that may take long: the process does not wait for it when it ends."""
+    result: Future[T] = Future()
+
+    def run() -> None:
+        if result.set_running_or_notify_cancel():
+            try:
+                result.set_result(work())
+            except Exception as error:  # noqa: BLE001 (the caller gets it)
+                result.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return await asyncio.wrap_future(result)
 
 
 async def wait_for(event: asyncio.Event, seconds: float | None) -> None:

@@ -26,6 +26,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.membership import admit, let_go, membership_rules, rebuild_for_purged
 from raftctl.planner.group.views import group_views, has_left, name_of, silent_members
+from raftctl.planner.harmless import dispensable
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.stalls import HANGING_SECONDS
@@ -233,7 +234,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     if founds_alone(state) and not left[state.target].killed:
         why = f"{state.target} had left its group before it was killed: the other member may have accepted writes"
         return Verdict(BeginFailover(based_on=state.version, cause=Cause.GROUP_LOST, why=why))
-    held = {m: r.holds - r.errant for m, r in left.items() if not (r.mysql and r.mysql.incomplete)}
+    harmless = dispensable(state, left.values())
+    held = {m: r.holds - r.errant - harmless for m, r in left.items() if not (r.mysql and r.mysql.incomplete)}
     complete = founders(state, held)
     if not complete:
         return _wait(Reason.MISSING_TRANSACTIONS, explain_diverged(state, held))

@@ -186,8 +186,9 @@ def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport])
 def eligibility(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport]) -> dict[str, Refusal | None]:
     """Return for each member of `pool` why it cannot be promoted, None if it can.
 
-    The new primary must have every transaction that any member of `pool` has, except errant ones (rule R4)."""
-    required = reduce(GTIDSet.__or__, (r.holds - r.errant for r in pool.values()), GTIDSet())
+    The new primary must have every transaction that any member of `pool` has, except errant ones (rule R4).
+    Harmless ones do not count either, unless a member has them without such a proof."""
+    required = reduce(GTIDSet.__or__, (r.holds - r.errant - r.harmless for r in pool.values()), GTIDSet())
     return {m: _ineligible(state, view, m, report, required) for m, report in pool.items()}
 
 
@@ -197,7 +198,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     `pool` has the candidates' reports. A candidate may have extra, unacknowledged transactions that `target` lacks.
     The command leaves such a candidate out of the new sync set."""
     certificate = pool[target].holds
-    sync_set = tuple(m for m, report in pool.items() if report.holds <= certificate)
+    sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= certificate)
     others = ", ".join(m for m in pool if m != target)
     return Promote(
         based_on=state.version,
