@@ -19,6 +19,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection
 from raftctl.mysql.errors import AccessDenied
 from raftctl.mysql.password_hash import stored_form
+from raftctl.mysql.scheduled_events import scheduler_paused
 from raftctl.mysql.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.sessions import end_sessions_of
 from raftctl.secret import Secret
@@ -47,6 +48,14 @@ ADMIN_PRIVILEGES = (
     "REPLICATION SLAVE",  # to grant it to replication accounts
     "BACKUP_ADMIN",  # to grant it to replication accounts, which CLONE from a donor
     "CLONE_ADMIN",  # CLONE INSTANCE
+)
+# The controller works without these. It gets each one that the DBA's account can grant and the server knows.
+OPTIONAL_PRIVILEGES = (
+    "EVENT",  # see scheduled events, and enable them on a new primary
+    "SET_USER_ID",  # keep an event's definer; before 8.2
+    "SET_ANY_DEFINER",  # the same, from 8.2
+    "ALLOW_NONEXISTENT_DEFINER",
+    "REFERENCES",  # see a table's engine, to judge an errant transaction; it gives no access to rows
 )
 REPLICATION_PRIVILEGES = ("REPLICATION SLAVE", "BACKUP_ADMIN")
 # With Group Replication, the admin account and the replication accounts need these in addition.
@@ -110,7 +119,8 @@ def create_admin(conn: Connection, password: Secret, privileges: Collection[str]
             conn.execute(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s WITH GRANT OPTION", account)
             conn.execute("GRANT SELECT ON performance_schema.* TO %s@%s WITH GRANT OPTION", account)
             conn.execute("GRANT SELECT (user, host, account_locked) ON mysql.user TO %s@%s", account)
-            _grant_if_possible(conn, _POLICY_PRIVILEGE, account)
+            for privilege in (_POLICY_PRIVILEGE, *OPTIONAL_PRIVILEGES):
+                _grant_if_possible(conn, privilege, account)
         for host in ADMIN_HOSTS:
             conn.execute("ALTER USER %s@%s ACCOUNT UNLOCK", (ADMIN_USER, host))
 
@@ -343,12 +353,13 @@ def unlogged_and_writable(conn: Connection) -> Iterator[None]:
     read_only is not changed, so applications still cannot write, for example while a new primary applies its backlog.
     Afterwards super_read_only is restored, except if Group Replication has turned read_only off in the meantime."""
     was_closed = bool(conn.scalar("SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only"))
-    if was_closed:
-        conn.execute("SET GLOBAL super_read_only = OFF")
-    try:
-        with _unlogged(conn):
-            yield
-    finally:
-        if was_closed and conn.is_open:
-            # Read and set in one statement: Group Replication may turn read_only off at any moment.
-            conn.execute("SET GLOBAL super_read_only = @@GLOBAL.read_only")
+    with scheduler_paused(conn) if was_closed else contextlib.nullcontext():
+        if was_closed:
+            conn.execute("SET GLOBAL super_read_only = OFF")
+        try:
+            with _unlogged(conn):
+                yield
+        finally:
+            if was_closed and conn.is_open:
+                # Read and set in one statement: Group Replication may turn read_only off at any moment.
+                conn.execute("SET GLOBAL super_read_only = @@GLOBAL.read_only")

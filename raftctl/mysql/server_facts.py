@@ -13,7 +13,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import ADMIN_PRIVILEGES, is_own, policy_privileges
+from raftctl.mysql.accounts import ADMIN_PRIVILEGES, OPTIONAL_PRIVILEGES, is_own, policy_privileges
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import is_cloning
@@ -106,7 +106,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     has_keyring: bool | None = False  # None if unknown
     outside_directories: tuple[str, ...] = ()  # hold tablespaces, and are not in the data directory
     anonymous_hosts: tuple[str, ...] = ()  # the hosts of accounts without a user name
-    enabled_events: tuple[str, ...] = ()  # at most five; only the DBA's account sees events
+    enabled_events: tuple[str, ...] = ()  # at most five; needs the privilege EVENT
     prepared_xa: int = 0
 
 
@@ -303,6 +303,12 @@ def missing_privileges(conn: Connection, needed: Collection[str]) -> tuple[str, 
         return ()
     held = _privileges(conn)
     return tuple(privilege for privilege in (*needed, *policy_privileges(conn)) if not held.get(privilege))
+
+
+def optional_privileges(conn: Connection) -> tuple[str, ...]:
+    """Return the optional privileges of raftctl's account that this session can grant."""
+    missing = missing_privileges(conn, OPTIONAL_PRIVILEGES)
+    return tuple(privilege for privilege in OPTIONAL_PRIVILEGES if privilege not in missing)
 
 
 def _has_grant_tables(conn: Connection) -> bool:

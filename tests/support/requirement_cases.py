@@ -168,7 +168,7 @@ CASES = [
     Case("tables-for-group", {"tables": UserTables(2, without_key=("app.log",))}, engine=GROUP),
     Case("tables-in-group", {"tables": UserTables(2, not_innodb=("app.old",)), "is_set_up": True}, engine=GROUP),
     Case("default-engine", {"default_storage_engine": "MyISAM"}),
-    Case("scheduled-events", {"enabled_events": ("app.purge",)}),
+    Case("scheduled-events", {"event_scheduler": "DISABLED"}, {"enabled_events": ("app.purge",)}),
     Case("prepared-xa", {"prepared_xa": 1}),
     Case("tablespace-directories", {"innodb_directories": "/srv/col"}, {"outside_directories": ("/srv/cold/app",)}),
     Case("keyring", {}, {"has_encrypted_tablespaces": True}),

@@ -31,7 +31,7 @@ from raftctl.mysql.by_hand import RunState, read_state
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.errors import AccessDenied
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.server_facts import ServerFacts, missing_privileges, mysql_facts
+from raftctl.mysql.server_facts import ServerFacts, missing_privileges, mysql_facts, optional_privileges
 from raftctl.secret import Secret
 
 GATHER_SECONDS = 120.0
@@ -232,7 +232,8 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
             conn, is_admin = own_conn, False
         with conn, own_conn or contextlib.nullcontext():
             # If raftctl's account lacks a privilege, report the account as broken, so that bootstrap repairs it.
-            is_able = own_conn is not None and not (is_admin and missing_privileges(own_conn, needed))
+            wanted = (*needed, *optional_privileges(conn))
+            is_able = own_conn is not None and not (is_admin and missing_privileges(own_conn, wanted))
             found.mysql = mysql_facts(conn, is_admin=is_admin, own_account=is_able, needed=needed)
             found.state = read_state(conn)
     except MySQLError as error:

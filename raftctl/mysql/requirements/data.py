@@ -83,13 +83,15 @@ def _default_engine(server: Server, _: Others) -> str | None:
     "scheduled-events",
     WARN,
     "data",
-    violated_if="an event is ENABLED",
-    why="replicas keep events disabled, so they stop running when the primary changes",
-    fix="run ALTER EVENT ... ENABLE on the new primary, for example in `hooks.after_promote`",
+    compares=True,
+    violated_if="another member has an ENABLED event, and `event_scheduler` is DISABLED here",
+    why="raftctl cannot start the scheduler, so no event runs while this server is the primary",
+    fix="set `event_scheduler` to ON or OFF in the option file, and restart mysqld",
 )
-def _scheduled_events(server: Server, _: Others) -> str | None:
-    events = server.facts.enabled_events
-    return f"scheduled events: {', '.join(events)}" if events else None
+def _scheduled_events(server: Server, others: Others) -> str | None:
+    events = sorted({event for one in others.servers for event in one.facts.enabled_events})
+    is_disabled = server.value("event_scheduler").upper() == "DISABLED"
+    return f"event_scheduler is DISABLED, but there are events: {', '.join(events)}" if events and is_disabled else None
 
 
 @ROWS.row(

@@ -138,11 +138,12 @@ def test_what_a_dba_did_by_hand_is_seen(mysqld_factory: MySQLFactory, plain: Run
     )
     run(server, "XA START 'x'", "INSERT INTO app.cold VALUES (1)", "XA END 'x'", "XA PREPARE 'x'")
     assert names(server, plain) == {
-        *("performance_schema", "scheduled-events", "anonymous-accounts", "delayed-replica", "other-channels"),
+        *("performance_schema", "anonymous-accounts", "delayed-replica", "other-channels"),
         *("own-filters", "redo-log", "prepared-xa"),
     }
     facts = facts_of(server)
     assert facts.variables["performance_schema_instrument"].endswith("=OFF"), "one restart must repair this, too"
+    assert facts.enabled_events == ("app.purge_old",)
     assert facts.binlog_filters == (("binlog_ignore_db", "scratch"),)
     assert facts.replication_filters == (
         ("replicate_rewrite_db", "(a,b)"),
