@@ -42,11 +42,16 @@ def _union(sets: Iterable[GTIDSet]) -> GTIDSet:
 
 
 def claimable(state: ClusterState, me: str, seen: MySQLObservation, gtids: GTIDSet, others: Reports) -> GTIDSet:
-    """Return those of `gtids` that member `me` has executed, and whose UUID no other member or group writes under."""
+    """Return those of `gtids` that member `me` has executed, and whose UUID no other member or group writes under.
+
+    Another member's UUID is allowed for what that member itself has proven harmless."""
     gtids &= seen.gtid_executed
     own = gtids.restrict(seen.server_uuid)
     if own == gtids:
         return own
+    for report in others.values():
+        if report.observation is not None:
+            own |= gtids & report.harmless.restrict(report.observation.server_uuid)
     servers = [seen]
     for name, member in state.members.items():
         if member.mysql and name != me:

@@ -10,6 +10,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.status_model import IssueCode
 from raftctl.controller.mysqld import harmless
+from raftctl.mysql.accounts import unlogged_and_writable
 from raftctl.mysql.binlog_search import end_of_log
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
@@ -181,3 +182,24 @@ def test_events_run_after_a_power_failure(stage: Stage) -> None:
         stage.wait_new_primary(old)
     stage.sandbox.start(old, Target.HOST)
     wait_for_events(stage, "early", "late")
+
+
+def test_an_account_from_an_earlier_release_is_reported_until_bootstrap(stage: Stage) -> None:
+    target = replicas(stage, stage.healthy_primary())[0]
+    revoke = "REVOKE EVENT ON *.* FROM raftctl@localhost, raftctl@'127.0.0.1'"
+    with root(stage.sandbox, target) as conn, unlogged_and_writable(conn):
+        conn.execute(revoke)
+    stage.sandbox.kill(target, Target.CONTROLLER)  # its sessions still have the privilege
+    stage.sandbox.start(target, Target.CONTROLLER)
+    warnings = kinds(stage).count(Event.EVENTS_NOT_ENABLED)
+    stage.make_primary(target)
+    stage.wait(lambda _: kinds(stage).count(Event.EVENTS_NOT_ENABLED) > warnings, "a warning", SECONDS)
+    done = stage.raftctl("bootstrap", "--yes")
+    assert done.returncode == 0, done
+    wait_for_events(stage, "early", "late")
+    if is_group(stage):  # with several primaries, an event may be changed on any of them
+        assert stage.raftctl("config", "set", "group.single_primary_mode=false", "--yes").returncode == 0
+        other = replicas(stage, stage.healthy_primary())[0]
+        stage.wait(lambda _: column(stage, other, "SELECT CONCAT(@@read_only)") == {"0"}, "several primaries", SECONDS)
+        run(stage, other, "ALTER EVENT jobs.never ENABLE")
+        wait_for_events(stage, "early", "late", "never")

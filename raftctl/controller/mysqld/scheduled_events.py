@@ -155,11 +155,17 @@ class EventKeeper:
         if self._known is not None and not (self._has_taken_over and _same_process(self._known, current)):
             self._owed = self._decide(conn, self._known, current)
             self._keep_scheduler(conn, self._known, current)
+        elif self._known is not None and self._has_several_primaries() and current.events != self._known.events:
+            self._owed = self._decide(conn, self._known, current)  # another member may have changed an event
         if self._owed or strays or not self._has_taken_over:
             self._set_statuses(conn, strays)
             current = sql.read_list(conn)
         events = tuple((name, self._owed.get(name, status)) for name, status in current.events)
         self._known, self._has_taken_over = msgspec.structs.replace(current, events=events), True
+
+    def _has_several_primaries(self) -> bool:
+        seen = self._report().observation
+        return seen is not None and seen.group is not None and seen.group.has_several_primaries
 
     def _decide(self, conn: Connection, known: EventList, current: EventList) -> dict[EventName, EventStatus]:
         """Return the status to give each event that replication has disabled here."""
@@ -236,6 +242,8 @@ class EventKeeper:
             else:
                 status = self._owed.get(name, EventStatus.DISABLED)
                 sql.set_status(conn, event, status)
+                if name not in self._owed:
+                    self._warn(f"{_listed([name])} was enabled only on a replica, and is now disabled")
         self._owed.pop(name, None)
         return status is EventStatus.ENABLED
 

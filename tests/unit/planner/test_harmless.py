@@ -89,6 +89,14 @@ def test_a_foreign_uuid_may_be_a_silent_members_or_the_groups() -> None:
     assert claimable(STEADY, "db2", in_group, gtids(both), others) == gtids("B:1")
 
 
+def test_a_harmless_transaction_may_have_reached_another_replica() -> None:
+    """In a switchover that is then aborted, db3 has followed db2."""
+    others = by_name(told("db2", "A:1-100,B:1-2", "B:1"), told("db3", "A:1-100,B:1", "B:1"))
+    seen = a_replica(executed="B:1-2", server_uuid=UUIDS["C"])
+    assert claimable(STEADY, "db3", seen, gtids("B:1-2"), {"db2": others["db2"]}) == gtids("B:1")
+    assert missing(STEADY, "db1", told("db1", "A:1-100"), others) == gtids("B:1")
+
+
 def test_a_replica_suspects_its_own_transactions_without_a_primary() -> None:
     assert suspects(FAILOVER, "db2", told("db2", "A:1-100,B:1"), {}) == gtids("B:1")
     assert not suspects(FAILOVER, "db1", told("db1", "A:1-100"), {})
