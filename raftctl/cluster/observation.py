@@ -96,6 +96,10 @@ class SemiSync(msgspec.Struct, frozen=True):
         After a timeout the source waits for none until replicas have caught up, although its settings do not change."""
         return self.required_acks if self.source_enabled and self.source_status else 0
 
+    def can_commit(self, source_acks: int) -> bool:
+        """Whether enough members are connected. `waits_for` may be higher than `source_acks`, for outsiders."""
+        return self.clients >= min(self.waits_for, source_acks)
+
 
 class MySQLObservation(msgspec.Struct, frozen=True):
     """Everything that raftctl reads from a mysqld.

@@ -117,7 +117,7 @@ def amend(
         return plan
     if any(isinstance(action, StartReceiver | JoinGroup) for action in plan.actions):
         return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking), *plan.actions))
-    is_acknowledged = seen.semi_sync.clients >= seen.semi_sync.waits_for and not context.commits_stalled
+    is_acknowledged = seen.semi_sync.can_commit(state.source_acks) and not context.commits_stalled
     is_open = role is MySQLState.PRIMARY and state.phase is Phase.STEADY and seen.writable and not context.just_opened
     if is_open and is_acknowledged and not plan.actions:
         return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking, as_primary=True),))

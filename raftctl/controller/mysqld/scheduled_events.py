@@ -286,12 +286,7 @@ class EventKeeper:
 def _can_commit(state: ClusterState, report: MemberReport) -> bool:
     seen = report.observation
     is_primary = report.mysql is not None and report.mysql.state is MySQLState.PRIMARY
-    return (
-        is_primary
-        and seen is not None
-        and seen.writable
-        and seen.semi_sync.clients >= min(seen.semi_sync.waits_for, state.source_acks)
-    )
+    return is_primary and seen is not None and seen.writable and seen.semi_sync.can_commit(state.source_acks)
 
 
 def _same_process(one: EventList, other: EventList) -> bool:
