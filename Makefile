@@ -114,9 +114,10 @@ SEED ?=
 NODES ?= 3
 WITNESSES ?= 0
 ENGINE ?= semi-sync
+DBA ?= all
 chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root
 	$(BIN)/python -m tests.chaos --minutes $(MINUTES) --nodes $(NODES) --witnesses $(WITNESSES) --set engine=$(ENGINE) \
-	  $(if $(SEED),--seed $(SEED))
+	  --dba $(DBA) $(if $(SEED),--seed $(SEED))
 
 pictures: $(READY) ## record the terminal pictures of the documentation again
 	$(BIN)/python docs/pictures/draw.py

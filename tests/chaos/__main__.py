@@ -11,7 +11,18 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.chaos.run import Plan, Run, summary, tell
+from tests.chaos.run import Plan, Run, tell
+from tests.chaos.schedule import Habit
+from tests.chaos.summary import summary
+
+
+def habits(text: str) -> tuple[Habit, ...]:
+    if text in ("all", "none"):
+        return tuple(Habit) if text == "all" else ()
+    try:
+        return tuple(Habit(name) for name in text.split(","))
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"{error}; choose from {', '.join(Habit)}, or say all or none") from None
 
 
 def main() -> int:
@@ -21,6 +32,9 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=3, help="members with a MySQL server")
     parser.add_argument("--witnesses", type=int, default=0)
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a cluster setting")
+    parser.add_argument(
+        "--dba", type=habits, default="all", metavar="HABIT,...", help=f"none, or some of: {', '.join(Habit)} [all]"
+    )
     parser.add_argument("--no-disks", action="store_true", help="where no file system on a loop device can be mounted")
     parser.add_argument("--directory", type=Path, help="an empty or new one for the journals; kept [a temporary one]")
     options = parser.parse_args()
@@ -31,9 +45,12 @@ def main() -> int:
         witnesses=options.witnesses,
         settings=tuple(options.set),
         disks=not options.no_disks,
+        habits=options.dba,
     )
     directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-"))
     directory.mkdir(parents=True, exist_ok=True)
+    if any(directory.glob("*.jsonl")):
+        parser.error(f"{directory} has the journals of another run; choose an empty directory")
     tell(f"{plan.command}, in {directory}")
     result = Run(plan, directory, tell).run()
     print(summary(result, directory))

@@ -1,17 +1,20 @@
 """Check the clients' histories and the final data. Pure functions.
 
 Only acknowledged operations must have taken effect. If the commit failed, both results are possible. Operations that
-were refused earlier must not have taken effect."""
+were refused earlier must not have taken effect. In a violation's text, `@` marks a time."""
 
 from __future__ import annotations
 
 import bisect
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
 from tests.chaos.journal import Operation, Outcome, Work
+
+ENABLED_EVENT = "tick"
+TRIES_ENOUGH = 4  # a habit that was tried so often must have taken effect
 
 
 class Final(msgspec.Struct, frozen=True):
@@ -21,6 +24,26 @@ class Final(msgspec.Struct, frozen=True):
     ledger: list[tuple[int, int, int, int]]  # number, payer, payee, amount
     balances: dict[int, int]
     registers: dict[int, int]
+    prepared: list[int] = []
+
+
+class Sighting(msgspec.Struct, frozen=True, kw_only=True):
+    """The `numbers` of the appended rows and transfers on a member that must have all writes up to `since`."""
+
+    member: str
+    since: float
+    numbers: Collection[int]
+
+
+class Ticks(msgspec.Struct, frozen=True, kw_only=True):
+    """The scheduled events that each member ran from the time `at` on, in a healthy cluster."""
+
+    at: float
+    primary: str
+    ran: Mapping[str, Collection[str]]
+
+
+Tables = Mapping[str, Sequence[tuple[object, ...]]]  # the rows of each table of a member
 
 
 class PrimaryPeriod(msgspec.Struct, frozen=True):
@@ -223,5 +246,57 @@ def _place(ended: list[float], latest: list[int], end: float, epoch: int) -> Non
         latest[later] = epoch
 
 
+def check_sighting(sighting: Sighting, operations: Iterable[Operation]) -> list[str]:
+    """The member has every row and transfer that was acknowledged before."""
+    present = set(sighting.numbers)
+    missing = [
+        op
+        for op in operations
+        if op.work in (Work.APPEND, Work.TRANSFER) and op.outcome is Outcome.OK
+        if op.ended < sighting.since and op.number not in present
+    ]
+    if not missing:
+        return []
+    return [
+        f"{sighting.member} lacks {len(missing)} acknowledged writes @{sighting.since:.3f}, first {_named(missing[0])}"
+    ]
+
+
+def check_tables(members: Mapping[str, Tables], primary: str) -> list[str]:
+    """Every member has the primary's tables, with the same rows."""
+    wanted = {table: Counter(rows) for table, rows in members[primary].items()}
+    found = []
+    for member, tables in members.items():
+        lonely = sorted(wanted.keys() ^ tables.keys())
+        found += [f"of {member} and the primary {primary}, only one has the table {table}" for table in lonely]
+        for table in sorted(wanted.keys() & tables.keys()):
+            rows = Counter(tables[table])
+            less, more = wanted[table] - rows, rows - wanted[table]
+            if less or more:
+                found.append(
+                    f"{table} differs: {member} lacks {less.total()} rows of the primary {primary} {list(less)[:3]},"
+                    f" and has {more.total()} others {list(more)[:3]}"
+                )
+    return found
+
+
+def check_events(ticks: Ticks) -> list[str]:
+    """The enabled event runs on the primary, and nothing else runs anywhere."""
+    ran = {(member, event) for member, events in ticks.ran.items() for event in events}
+    wanted = {(ticks.primary, ENABLED_EVENT)}
+    when = f"while {ticks.primary} is the primary @{ticks.at:.3f}"
+    found = [f"the event {event} does not run on {member} {when}" for member, event in wanted - ran]
+    return found + [f"the event {event} runs on {member} {when}" for member, event in sorted(ran - wanted)]
+
+
+def check_effort(tried: Mapping[str, int], effects: Mapping[str, int], *, required: Collection[str]) -> list[str]:
+    """A run proves nothing about what never took effect. `required`: what it was long enough for."""
+    return [
+        f"nothing is proved about {name}: tried {tried.get(name, 0)} times, never with effect"
+        for name in sorted({*required, *(name for name, times in tried.items() if times >= TRIES_ENOUGH)})
+        if not effects.get(name)
+    ]
+
+
 def _named(op: Operation) -> str:
-    return f"{op.work} {op.number} of {op.client} at {op.member}, {op.began:.3f} to {op.ended:.3f}"
+    return f"{op.work} {op.number} of {op.client} at {op.member}, @{op.began:.3f} to @{op.ended:.3f}"

@@ -45,6 +45,8 @@ class Client(threading.Thread):
     `pause`: seconds between two operations, on average."""
 
     work: ClassVar[Work]
+    title: ClassVar[str] = ""
+    stuck_pause: ClassVar[float] = STUCK_PAUSE_SECONDS
 
     def __init__(
         self,
@@ -57,7 +59,7 @@ class Client(threading.Thread):
         stuck: str,
         pause: float,
     ) -> None:
-        name = f"{self.work.value}-{number}" + (f"-{stuck}" if stuck else "")
+        name = f"{self.title or self.work.value}-{number}" + (f"-{stuck}" if stuck else "")
         super().__init__(name=name, daemon=True)
         self._members = {stuck: members[stuck]} if stuck else dict(members)
         self._database = database
@@ -71,6 +73,8 @@ class Client(threading.Thread):
         self._may_be_done = False
         self._ending = threading.Event()
         self.acknowledged = 0
+        self.refused = 0  # by a read-only server
+        self.latest: Operation | None = None  # that succeeded
 
     def end(self) -> None:
         """Ask it to stop after the current operation."""
@@ -89,7 +93,7 @@ class Client(threading.Thread):
     def run(self) -> None:
         while not self._ending.is_set():
             if self._conn is None and not self._connect():
-                self._ending.wait(STUCK_PAUSE_SECONDS if self._stuck else self._pause)
+                self._ending.wait(self.stuck_pause if self._stuck else self._pause)
                 continue
             self._attempt()
             self._ending.wait(self.random.expovariate(1 / self._pause))
@@ -123,26 +127,27 @@ class Client(threading.Thread):
             refused = isinstance(failure, ReadOnly | LockWaitTimeout) or failure.code == _DEADLOCK
             outcome = Outcome.UNKNOWN if self._may_be_done and not refused else Outcome.FAILED
             error = str(failure)
+            self.refused += isinstance(failure, ReadOnly)
             key, saw = self.intended()
-        self._journal.write(
-            Operation(
-                client=self.name,
-                work=self.work,
-                member=member,
-                began=began,
-                ended=time.monotonic(),
-                outcome=outcome,
-                number=self._number,
-                key=key,
-                saw=saw,
-                error=error,
-            )
+        operation = Operation(
+            client=self.name,
+            work=self.work,
+            member=member,
+            began=began,
+            ended=time.monotonic(),
+            outcome=outcome,
+            number=self._number,
+            key=key,
+            saw=saw,
+            error=error,
         )
+        self._journal.write(operation)
         if outcome is Outcome.OK:
+            self.latest = operation
             self.acknowledged += self.work is not Work.TOTAL
             return
         self._leave()
-        self._ending.wait(STUCK_PAUSE_SECONDS if self._stuck else 0)
+        self._ending.wait(self.stuck_pause if self._stuck else 0)
 
     def intended(self) -> tuple[int, int]:
         """Return key and value that the failed operation had read."""
@@ -156,6 +161,13 @@ class Appender(Client):
         self.committing()
         conn.execute("INSERT INTO appended (number) VALUES (%s)", (number,))
         return 0, 0
+
+
+class RootJob(Appender):
+    """A job that runs as root on every host. Neither read_only nor offline_mode stops it, only super_read_only."""
+
+    title = "root-job"
+    stuck_pause = 0.07
 
 
 class Teller(Client):

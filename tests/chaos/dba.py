@@ -1,105 +1,104 @@
-"""A DBA changes settings that acknowledgements depend on, on the primary under load.
-
-raftctl restores them at its next observation. Writes acknowledged until then may be lost (docs/failures.md, "Known
-gaps"). So this measures the time from outside, and excuses only acknowledgements of that time."""
+"""The DBA of a run: begins and ends habits as the schedule says, and counts what took effect."""
 
 from __future__ import annotations
 
+import dataclasses
 import time
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections import Counter
+from collections.abc import Collection, Iterable
 from typing import Final
 
-import msgspec
+from raftctl.errors import RaftctlError
+from tests.chaos.habits import STEPS, Began, Desk, Steps
+from tests.chaos.journal import NOTICED_SECONDS, Journal
+from tests.chaos.schedule import NEED_CALM, OUTSIDERS, Act, Habit
 
-from raftctl.errors import MySQLError, RefusedError
-from raftctl.mysql.client import Endpoint, connect
-from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
-from tests.chaos.checker import Lapse
-from tests.chaos.journal import Journal
-from tests.support.dba import dba_login, make_dba
-from tests.support.stage import Stage
+STATUS_SECONDS: Final = 3.0
 
-UNSAFE: Final = (
-    "SET GLOBAL rpl_semi_sync_source_timeout = 1",
-    "SET GLOBAL rpl_semi_sync_source_timeout = 50",
-    "SET PERSIST rpl_semi_sync_source_timeout = 10",
-    "SET GLOBAL rpl_semi_sync_source_enabled = OFF",
-    "SET GLOBAL rpl_semi_sync_source_wait_no_replica = OFF",
-    "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1",
-)
-# No acknowledgement depends on these as long as no machine loses power, and none does here.
-SAFE: Final = (
-    "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 9",
-    "SET GLOBAL rpl_semi_sync_source_wait_point = AFTER_COMMIT",
-    "SET GLOBAL sync_binlog = 0, GLOBAL innodb_flush_log_at_trx_commit = 2",
-)
-# Either nothing is acknowledged there, or not without the replicas.
-_IN_FORCE: Final = f"""
-SELECT @@GLOBAL.super_read_only OR (
-  @@GLOBAL.rpl_semi_sync_source_enabled AND @@GLOBAL.rpl_semi_sync_source_wait_no_replica
-  AND @@GLOBAL.rpl_semi_sync_source_timeout = {SEMI_SYNC_TIMEOUT_MS}
-  AND @@GLOBAL.rpl_semi_sync_source_wait_for_replica_count >= %s AND VARIABLE_VALUE = 'ON')
-FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status'
-"""
-POLL_SECONDS: Final = 0.01
-CALL_SECONDS: Final = 1.0
-SETTLED_SECONDS: Final = 1.0  # a commit that began to wait under a short timeout can still end the waiting for all
-RESTORED_SECONDS: Final = 30.0  # after the cluster is well
+
+@dataclasses.dataclass
+class _Open:
+    """A habit that has begun. `rounds`: how many more it lasts. `waits_for`: what keeps it from ending."""
+
+    habit: Habit
+    steps: Steps
+    began: Began
+    rounds: int
+    waits_for: str | None = None
 
 
 class Dba:
-    """Create one for each run, while the cluster is healthy."""
+    """`tried` and `effects` count by habit."""
 
-    def __init__(self, stage: Stage, journal: Journal) -> None:
-        make_dba(stage)
-        self._stage = stage
+    def __init__(self, desk: Desk, journal: Journal) -> None:
+        self._desk = desk
         self._journal = journal
-        self._pool = ThreadPoolExecutor(max_workers=16)
-        self._watches: list[Future[Lapse]] = []
-        self._give_up_at = float("inf")
+        self._open: list[_Open] = []
+        self.tried: Counter[str] = Counter()
+        self.effects: Counter[str] = Counter()
 
-    def change(self, primary: str, acks: int, draw: float) -> str:
-        """Change something on `primary`, whose commits wait for `acks` replicas.
+    def begin(self, acts: Iterable[Act]) -> None:
+        """Returns when a fault may follow."""
+        calm_until = 0.0
+        for act in acts:
+            if self._begin(act) and act.habit in NEED_CALM:
+                calm_until = time.monotonic() + NOTICED_SECONDS
+        time.sleep(max(0.0, calm_until - time.monotonic()))
 
-        Returns the statement."""
-        if not acks:
-            raise RefusedError("commits wait for nobody", reason="no-acks")
-        statements = UNSAFE + SAFE
-        statement = statements[int(draw * len(statements))]
-        login = dba_login(self._stage, primary)
-        lapse = Lapse(member=primary, since=time.monotonic(), what=statement)
+    def _begin(self, act: Act) -> bool:
+        self._end_now(OUTSIDERS if act.habit in OUTSIDERS else ())  # there is one server for both
+        if any(one.habit is act.habit for one in self._open):
+            return False
+        self.tried[act.habit.value] += 1
+        steps = STEPS[act.habit](self._desk, self._desk.stage.cluster.status(STATUS_SECONDS), act.draw)
         try:
-            with connect(login, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                conn.execute(statement)
-        finally:
-            if statement in UNSAFE:
-                self._watches.append(self._pool.submit(self._watch, login, lapse, acks))
-        return statement
+            began = next(steps)
+        except RaftctlError as error:
+            self._note(f"{act.habit} not done", "", str(error))
+            return False
+        assert isinstance(began, Began)
+        self._note(act.habit.value, began.whom, began.detail)
+        self._open.append(_Open(act.habit, steps, began, act.rounds))
+        self.effects[act.habit.value] += began.took_effect is True
+        return True
 
-    def lapses(self) -> list[Lapse]:
-        """Return when and where acknowledgements did not count. The cluster must be healthy."""
-        self._give_up_at = time.monotonic() + RESTORED_SECONDS
-        try:
-            return [watch.result() for watch in self._watches]
-        finally:
-            self._pool.shutdown()
+    def _end_now(self, habits: Collection[Habit]) -> None:
+        for one in [one for one in self._open if one.habit in habits]:
+            one.rounds = 0
+            self._step(one)
 
-    def _watch(self, login: Endpoint, lapse: Lapse, acks: int) -> Lapse:
-        """Wait until all settings are restored and stay so."""
-        good_since: float | None = None
-        while time.monotonic() < self._give_up_at:
-            try:
-                with connect(login, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                    while time.monotonic() < self._give_up_at:
-                        good = conn.scalar(_IN_FORCE, (acks,))
-                        now = time.monotonic()
-                        good_since = (good_since or now) if good else None
-                        if good_since and now - good_since >= SETTLED_SECONDS:
-                            seconds = f"{good_since - lapse.since:.2f} s"
-                            self._journal.note("put back", lapse.member, f"after {seconds}: {lapse.what}")
-                            return msgspec.structs.replace(lapse, until=good_since)
-                        time.sleep(POLL_SECONDS)
-            except MySQLError:
-                good_since = None
-                time.sleep(POLL_SECONDS)
-        return lapse
+    def end_round(self) -> None:
+        """Begin to end the habits whose time is over."""
+        for one in self._open:
+            one.rounds -= 1
+            one.waits_for = None  # so that each attempt is in the journal: a trial may follow
+        self._tidy_up()
+
+    def end_all(self) -> str:
+        """End every habit. Returns what is left to do, or "". Repeat it until it returns ""."""
+        for one in self._open:
+            one.rounds = 0
+        self._tidy_up()
+        return "; ".join(f"the DBA cannot end {one.habit} on {one.began.whom}: {one.waits_for}" for one in self._open)
+
+    def _tidy_up(self) -> None:
+        for one in [one for one in self._open if one.rounds <= 0]:
+            self._step(one)
+
+    def _step(self, one: _Open) -> None:
+        waits_for = str(next(one.steps, ""))
+        if not waits_for:
+            self._open.remove(one)
+            if callable(one.began.took_effect):
+                self.effects[one.habit.value] += one.began.took_effect()
+            self._note(f"{one.habit} ended", one.began.whom)
+        elif waits_for != one.waits_for:
+            self._note(f"{one.habit} is ending", one.began.whom, waits_for)
+        one.waits_for = waits_for
+
+    def _note(self, what: str, whom: str, detail: str = "") -> None:
+        self._journal.note(what, whom, detail, by="DBA", unsettles=NOTICED_SECONDS)
+
+    def acknowledges_for(self, member: str) -> bool:
+        """Whether the outside replica was told to acknowledge the writes of `member`. Any thread may ask."""
+        return any(one.habit is Habit.ACKING_OUTSIDER and one.began.whom == member for one in tuple(self._open))

@@ -8,8 +8,12 @@ import enum
 import threading
 import time
 from pathlib import Path
+from typing import Final
 
 import msgspec
+
+NOTICED_SECONDS: Final = 2.5  # until the controllers have seen a change on a server
+DETECTED_SECONDS: Final = 8.0  # until they, or a MySQL group, have seen a silent failure
 
 
 class Outcome(enum.StrEnum):
@@ -23,6 +27,7 @@ class Work(enum.StrEnum):
     APPEND = "append"  # a row with a number of its own
     TRANSFER = "transfer"  # from one account to another, and a line in a ledger
     CHANGE = "change"  # a register's value read, and replaced by a number of its own
+    PREPARE = "prepare"  # a row in an XA transaction, which the DBA commits later
     TOTAL = "total"  # all accounts added up
 
 
@@ -44,19 +49,27 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Happened(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An action of the nemesis or of the harness."""
+    """An action of the nemesis, of the DBA or of the harness.
+
+    `unsettles`: it changed something, and `status` may need so many seconds to show that."""
 
     at: float
     what: str
     whom: str = ""
     detail: str = ""
+    by: str = "NEMESIS"
+    unsettles: float = 0.0
 
 
 class Journal:
-    """An append-only file. Several threads may use it."""
+    """An append-only file. Several threads may use it.
+
+    `settled_at`: when `status` must know of everything that was noted."""
 
     def __init__(self, path: Path) -> None:
         self._file = path.open("ab", buffering=0)
+        self.directory = path.parent
+        self.settled_at = 0.0
         self._lock = threading.Lock()
         self._encoder = msgspec.json.Encoder()
 
@@ -64,8 +77,14 @@ class Journal:
         with self._lock:
             self._file.write(self._encoder.encode(entry) + b"\n")
 
-    def note(self, what: str, whom: str = "", detail: str = "") -> None:
-        self.write(Happened(at=time.monotonic(), what=what, whom=whom, detail=detail))
+    def note(
+        self, what: str, whom: str = "", detail: str = "", *, by: str = "NEMESIS", unsettles: float = 0.0
+    ) -> Happened:
+        deed = Happened(at=time.monotonic(), what=what, whom=whom, detail=detail, by=by, unsettles=unsettles)
+        self.write(deed)
+        if unsettles:
+            self.settled_at = max(self.settled_at, deed.at + unsettles)
+        return deed
 
 
 def read_operations(directory: Path) -> list[Operation]:

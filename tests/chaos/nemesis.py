@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
@@ -20,9 +20,10 @@ from raftctl.mysql.client import connect
 from raftctl.operations.newcomer import retire
 from raftctl.sandbox.cluster import Target
 from tests.chaos.checker import Lapse
-from tests.chaos.dba import Dba
-from tests.chaos.journal import Journal
-from tests.chaos.schedule import Fault, Kind, Round, Whom
+from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Happened, Journal
+from tests.chaos.outcome import describe
+from tests.chaos.schedule import Fault, Kind, Whom
+from tests.chaos.settings import Settings
 from tests.support.disk import Disk
 from tests.support.stage import Stage
 
@@ -45,40 +46,43 @@ _DDL: Final = (
 
 
 class Nemesis:
-    """`done` counts the faults by kind and target."""
+    """`done` counts the faults by kind and target. `has_outsider`: see Settings."""
 
-    def __init__(self, stage: Stage, journal: Journal) -> None:
+    def __init__(self, stage: Stage, journal: Journal, has_outsider: Callable[[str], bool]) -> None:
         self._stage = stage
         self._sandbox = stage.sandbox
         self._journal = journal
         self._names = stage.sandbox.layout.names
         self._data = [n for n in self._names if not stage.sandbox.layout.member(n).witness]
         self.done: Counter[str] = Counter()
-        self._dba = Dba(stage, journal)
+        self._has_outsider = has_outsider
+        self._by_hand = Settings(stage, journal, has_outsider)
         self._bad_disks: set[str] = set()
         self._disk_faults = contextlib.ExitStack()
 
     # --- one round -------------------------------------------------------------------------------------
 
-    def strike(self, plan: Round, *, until: float) -> None:
-        """Cause the faults of a round and hold them, at most until the monotonic time `until`."""
-        for fault in plan.faults:
-            _sleep(fault.after, until)
-            self._one(fault)
-        _sleep(plan.hold, until)
+    def strike(self, faults: Iterable[Fault], *, until: float) -> None:
+        """Cause the faults of a round. No pause between them lasts beyond the monotonic time `until`."""
+        for fault in faults:
+            sleep(fault.after, until)
+            self.cause(fault, self._stage.cluster.status(STATUS_SECONDS))
 
-    def _one(self, fault: Fault) -> None:
-        status = self._stage.cluster.status(STATUS_SECONDS)
+    def cause(self, fault: Fault, status: ClusterStatus) -> Happened | None:
+        """Returns the journal's entry, or None if the fault could not be caused."""
         victim = self._victim(fault, status)
         name = f"{fault.kind} {fault.target}" if fault.kind in _WITH_TARGET else fault.kind.value
-        self._journal.note(name, victim, f"primary {status.primary}, leader {status.leader}")
+        deed = self._journal.note(name, victim, f"status before: {describe(status)}", unsettles=DETECTED_SECONDS)
         try:
             detail = DEEDS[fault.kind](self, fault, victim)
         except RaftctlError as error:
             self._journal.note(f"{name} not done", victim, str(error))
-        else:
-            self._journal.note(f"{name} done", victim, detail or "")
-            self.done[name] += 1
+            return None
+        self._journal.note(f"{name} done", victim, detail or "")
+        self.done[name] += 1
+        if fault.kind is Kind.ISOLATE and victim == status.primary and self._has_outsider(victim):
+            self.done["isolate with an acking outsider"] += 1
+        return deed
 
     def _victim(self, fault: Fault, status: ClusterStatus) -> str:
         names = self._data if fault.target in (Target.MYSQLD, Target.WATCHDOG) else self._names
@@ -93,7 +97,7 @@ class Nemesis:
     # --- faults ----------------------------------------------------------------------------------------
 
     def _kill(self, fault: Fault, victim: str) -> None:
-        self._sandbox.kill(victim, fault.target)
+        self._sandbox.kill(victim, fault.target, restart=fault.restarts)
 
     def _freeze(self, fault: Fault, victim: str) -> None:
         self._sandbox.freeze(victim, fault.target)
@@ -162,11 +166,12 @@ class Nemesis:
             raise RefusedError("there is no primary", reason="no-primary")
         if status.engine != "semi-sync":
             raise RefusedError("the settings are those of semi-sync", reason="not-supported")
-        return f"{status.primary}: {self._dba.change(status.primary, status.durability.required_acks or 0, fault.draw)}"
+        statement = self._by_hand.change(status.primary, status.durability.required_acks or 0, fault.draw)
+        return f"{status.primary}: {statement}"
 
     def lapses(self) -> list[Lapse]:
         """Return when and where acknowledgements did not count. The cluster must be healthy."""
-        return self._dba.lapses()
+        return self._by_hand.lapses()
 
     def _stall_disk(self, _: Fault, victim: str) -> None:
         self._disk_faults.enter_context(self._good_disk(victim).stalled())
@@ -188,13 +193,13 @@ class Nemesis:
         """Remove one member, if none is removed now.
 
         Some removals are cancelled at once, and some hosts are not cleaned up."""
-        if missing := self._not_members(self._state()):
+        if missing := self._not_members(self.state()):
             raise RefusedError(f"{', '.join(missing)} is out already", reason="one-at-a-time")
         self._post("/v1/members/remove", {"by": BY, "name": victim})
         if fault.draw < 0.2:
             return f"called off: {self._post('/v1/members/rejoin', {'by': BY, 'name': victim})}"
         deadline = time.monotonic() + REMOVAL_SECONDS
-        while victim in self._state().members:
+        while victim in self.state().members:
             if time.monotonic() > deadline:
                 return "is under way"
             time.sleep(0.1)
@@ -204,16 +209,20 @@ class Nemesis:
         return "its host is cleaned up"
 
     def _rebuild(self, fault: Fault, victim: str) -> str:
-        replicas = [name for name in self._data if name != self._state().primary]
+        replicas = [name for name in self._data if name != self.state().primary]
         name = victim if victim in replicas else replicas[int(fault.draw * len(replicas))]
-        return f"{name}: {self._post('/v1/members/rebuild', {'by': BY, 'name': name})}"
+        return f"{name}: {self.rebuild(name)}"
+
+    def rebuild(self, name: str) -> object:
+        """Do what `raftctl member rebuild` does, without waiting for the end."""
+        return self._post("/v1/members/rebuild", {"by": BY, "name": name})
 
     def bring_back(self) -> str:
         """Add removed members again. Returns what was necessary, or "".
 
         Repeat it until it returns ""."""
         try:
-            state = self._state()
+            state = self.state()
         except RaftctlError as error:
             return str(error)
         if state.leaving:
@@ -234,7 +243,7 @@ class Nemesis:
             return "takes long"
         return done.stderr if done.returncode else ""
 
-    def _state(self) -> ClusterState:
+    def state(self) -> ClusterState:
         """Return the newest state by Raft's order. Raises NoQuorumError if no member answers.
 
         A removed member answers with an old state."""
@@ -269,7 +278,7 @@ class Nemesis:
         self._bad_disks.clear()
         self._sandbox.heal()
         _at_once([partial(self._restart_controller, name) for name in self._names])
-        self._journal.note("healed")
+        self._journal.note("healed", unsettles=NOTICED_SECONDS)
 
     def _restart_controller(self, name: str) -> None:
         host = self._sandbox.host(name)
@@ -318,5 +327,5 @@ def _at_once(actions: list[Callable[[], object]]) -> None:
         future.result()
 
 
-def _sleep(seconds: float, until: float) -> None:
+def sleep(seconds: float, until: float) -> None:
     time.sleep(max(0.0, min(seconds, until - time.monotonic())))

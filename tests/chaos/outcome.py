@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from array import array
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
@@ -11,15 +12,17 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import MySQLError, RaftctlError
-from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.secret import Secret
 from tests.chaos.checker import Final as Contents
-from tests.chaos.checker import PrimaryPeriod
+from tests.chaos.checker import PrimaryPeriod, Sighting, Tables, check_tables
 from tests.support.stage import Stage
 
 EQUAL_SECONDS: Final = 120.0
+CATCH_UP_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.2
-_TABLES: Final = ("appended", "accounts", "ledger", "registers")
 _EXIT: Final = re.compile(r"^(\S+) (controller|mysqld|watchdog): ended with (-?\d+)$")
 # a traceback, or the last words of a controller
 _COMPLAINT: Final = re.compile(
@@ -43,34 +46,77 @@ def wait(probe: Callable[[], str], timeout: float) -> str:
 def ill(stage: Stage) -> str:
     """Return why the cluster is not healthy, or ""."""
     status = stage.status()
-    if status.health == "ok" and not status.paused:
-        return ""
-    issues = "; ".join(f"{i.member or 'cluster'}: {i.text}" for i in status.issues)
-    return f"health is {status.health}, paused is {status.paused}: {issues}"
+    return "" if status.health == "ok" and not status.paused else describe(status)
+
+
+def describe(status: ClusterStatus) -> str:
+    """Return the claims and issues of a status in one line."""
+    issues = "".join(f"; {i.code} {i.member or 'cluster'}: {i.text}" for i in status.issues)
+    return (
+        f"primary {status.primary}, leader {status.leader}, sync set {','.join(status.durability.sync_set or ())},"
+        f" health {status.health}, failures_tolerated {status.failures_tolerated},"
+        f" at_risk {status.at_risk.transactions}{issues}"
+    )
 
 
 def unequal(stage: Stage) -> str:
-    """Return which data members differ from the primary in transactions or rows, or ""."""
+    """Return which data member differs from the primary in its transactions, or ""."""
     status = stage.status()
     if not status.primary:
         return "there is no primary"
     try:
-        wanted = fingerprint(stage, status.primary)
+        wanted = stage.executed(status.primary)
         for name in data_members(stage):
-            if (found := fingerprint(stage, name)) != wanted:
-                return f"{name} has {found}, the primary {status.primary} {wanted}"
-    except (MySQLError, RaftctlError) as error:
+            if (found := stage.executed(name)) != wanted:
+                more, less = found - wanted or "nothing", wanted - found or "nothing"
+                return f"{name} has {more} more and {less} less than the primary {status.primary}"
+    except RaftctlError as error:
         return str(error)
     return ""
 
 
-def fingerprint(stage: Stage, member: str) -> tuple[str, ...]:
-    """Return the executed GTID set and the checksum of every table."""
-    with connect(stage.endpoint(member), connect_timeout=10.0, timeout=30.0) as conn:
-        conn.execute(f"USE `{stage.database}`")
-        executed = str(stage.executed(member))
-        rows = conn.query(f"CHECKSUM TABLE {', '.join(_TABLES)}")
-        return (executed, *(f"{row['Table']} {row['Checksum']}" for row in rows))
+def different_rows(stage: Stage) -> list[str]:
+    """Compare all tables of the members, which have the same transactions. Raises RaftctlError."""
+    names = data_members(stage)
+    return check_tables({name: _tables(stage, name) for name in names}, stage.status().primary or names[0])
+
+
+def _tables(stage: Stage, member: str) -> Tables:
+    with _reading(stage, member) as conn:
+        return {str(name): _rows(conn, f"SELECT * FROM `{name}`") for (name,) in _rows(conn, "SHOW TABLES")}
+
+
+def sighting(stage: Stage, member: str, *, since: float) -> Sighting:
+    """Read which writes a member has. Raises RaftctlError."""
+    with _reading(stage, member) as conn:
+        rows = _rows(conn, "SELECT number FROM appended UNION ALL SELECT number FROM ledger")
+    return Sighting(member=member, since=since, numbers=array("q", (row[0] for row in rows)))
+
+
+def sightings(stage: Stage) -> list[Sighting]:
+    """Read each member that gets the primary's transactions in time. A later rebuild would hide missing rows."""
+    since, primary = time.monotonic(), stage.status().primary
+    if not primary:
+        return []
+    try:
+        wanted = stage.executed(primary)
+
+        def catches_up(name: str) -> bool:
+            return not wait(lambda: "" if wanted <= stage.executed(name) else "behind", CATCH_UP_SECONDS)
+
+        return [sighting(stage, name, since=since) for name in data_members(stage) if catches_up(name)]
+    except RaftctlError:
+        return []
+
+
+def root_of(stage: Stage, member: str) -> Endpoint:
+    return Endpoint(user="root", password=Secret(""), unix_socket=stage.own_endpoint(member).unix_socket)
+
+
+def _reading(stage: Stage, member: str) -> Connection:
+    conn = connect(root_of(stage, member), connect_timeout=10.0, timeout=60.0)
+    conn.execute(f"USE `{stage.database}`")
+    return conn
 
 
 def data_members(stage: Stage) -> list[str]:
@@ -90,6 +136,7 @@ def contents(stage: Stage) -> Contents:
             ledger=[(a, b, c, d) for a, b, c, d in _rows(conn, "SELECT number, payer, payee, amount FROM ledger")],
             balances={account: int(balance) for account, balance in _rows(conn, "SELECT id, balance FROM accounts")},
             registers={key: value for key, value in _rows(conn, "SELECT id, value FROM registers")},  # noqa: C416
+            prepared=[row[0] for row in _rows(conn, "SELECT number FROM prepared")],
         )
 
 
@@ -143,7 +190,7 @@ def crashes(directory: Path, names: Sequence[str]) -> list[str]:
 def snapshot(stage: Stage, path: Path) -> None:
     """Save everything that helps to explain an unhealthy cluster as a JSON file."""
     status = stage.status()
-    found = {"status": msgspec.to_builtins(status), "processlist": {}, "member": {}}
+    found = {"status": msgspec.to_builtins(status), "processlist": {}, "replication": {}, "member": {}}
     for name in stage.sandbox.layout.names:
         member = stage.cluster.inventory.members()[name]
         try:
@@ -152,10 +199,11 @@ def snapshot(stage: Stage, path: Path) -> None:
             found["member"][name] = str(error)
     for name in data_members(stage):
         try:
-            with connect(stage.own_endpoint(name), timeout=3.0) as conn:
+            with connect(root_of(stage, name), timeout=3.0) as conn:
                 found["processlist"][name] = conn.query(
                     "SELECT ID, USER, HOST, COMMAND, TIME, STATE, INFO FROM performance_schema.processlist"
                 )
+                found["replication"][name] = conn.query("SHOW REPLICA STATUS")
         except MySQLError as error:
             found["processlist"][name] = str(error)
     path.write_bytes(msgspec.json.format(msgspec.json.encode(found, enc_hook=str), indent=1))

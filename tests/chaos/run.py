@@ -8,6 +8,7 @@ import math
 import shutil
 import sys
 import time
+import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -17,14 +18,20 @@ import msgspec
 
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
-from tests.chaos import checker, outcome, timeline
-from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Client, Teller
+from tests.chaos import checker, claims, event, habits, outcome, timeline
+from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Client, RootJob, Teller
+from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
-from tests.chaos.nemesis import Nemesis
-from tests.chaos.schedule import schedule
+from tests.chaos.nemesis import Nemesis, sleep
+from tests.chaos.schedule import NOT_IN_A_GROUP, OUTSIDERS, Habit, Round, schedule
+from tests.chaos.summary import Result
+from tests.chaos.trials import Trials
+from tests.support.outside_replica import OutsideReplica, outside_replica
 from tests.support.stage import Stage, connect_soon, start_stage
 
 PROGRESS_SECONDS: Final = 90.0  # after healing, until clients that follow the primary get on
+GIVES_WAY_SECONDS: Final = 20.0  # of these; then the DBA ends all habits
+THOROUGH_MINUTES: Final = 15.0  # in such a run, every habit must take effect, and claims must be judged
 PROGRESS: Final = 20  # acknowledgements
 HEALTHY_SECONDS: Final = 180.0  # after healing, until the whole cluster is well; on a slow machine a CLONE takes long
 CLIENT_SECONDS: Final = 30.0  # for a client to end
@@ -42,6 +49,15 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     settings: tuple[str, ...] = ()
     disks: bool = True  # each member has one of its own, which can stall and be slow
     pause: float = 0.03
+    habits: tuple[Habit, ...] = tuple(Habit)
+
+    @property
+    def is_group(self) -> bool:
+        return "engine=group" in self.settings
+
+    @property
+    def possible_habits(self) -> list[Habit]:
+        return [habit for habit in self.habits if not (self.is_group and habit in NOT_IN_A_GROUP)]
 
     @property
     def command(self) -> str:
@@ -49,22 +65,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         words += [f"--witnesses {self.witnesses}"] if self.witnesses else []
         words += [f"--set {setting}" for setting in self.settings]
         words += [] if self.disks else ["--no-disks"]
+        words += [] if self.habits == tuple(Habit) else [f"--dba {','.join(self.habits) or 'none'}"]
         return f"python -m tests.chaos {' '.join(words)}"
-
-
-class Result(msgspec.Struct):
-    """`violations` is empty after a clean run.
-
-    `faults` are counted by kind, `decisions` by kind of history entry."""
-
-    command: str
-    violations: list[str]
-    counts: checker.Counts
-    faults: dict[str, int]
-    decisions: dict[str, int]
-    rounds: int
-    minutes: float
-    longest_gap: float
 
 
 class Stuck(Exception):
@@ -78,170 +80,252 @@ class Run:
         self._plan = plan
         self._directory = directory
         self._say = say
-        self._journal = Journal(directory / "nemesis.jsonl")
-        self._clients: list[Client] = []
-        self._rounds = 0
 
     def run(self) -> Result:
         """Start a cluster, cause faults, check the result and remove the cluster."""
         plan = self._plan
         self._say(f"a cluster of {plan.nodes} data members and {plan.witnesses} witnesses")
-        with start_stage(nodes=plan.nodes, witnesses=plan.witnesses, settings=plan.settings, disks=plan.disks) as made:
-            try:
-                return self._on(made)
-            finally:
-                self._keep_logs(made)
+        with contextlib.ExitStack() as stack:
+            made = stack.enter_context(
+                start_stage(nodes=plan.nodes, witnesses=plan.witnesses, settings=plan.settings, disks=plan.disks)
+            )
+            stack.callback(_keep_logs, made, self._directory)
+            outsider = None
+            if set(OUTSIDERS) & set(plan.habits):
+                # It never connects by itself: that could be in a partition, before a controller can count it.
+                outsider = stack.enter_context(
+                    outside_replica(made, None, semi_sync=False, applies=False, reconnects=False)
+                )
+            return _Course(plan, self._directory, self._say, made, outsider).run()
 
-    def _on(self, made: Stage) -> Result:
-        began, wall_ahead = time.monotonic(), time.time() - time.monotonic()
-        historian = outcome.Historian(made)
-        nemesis = Nemesis(made, self._journal)
-        _prepare(made)
+
+class _Course:
+    """A run on a cluster that has started."""
+
+    def __init__(
+        self, plan: Plan, directory: Path, say: Callable[[str], None], made: Stage, outsider: OutsideReplica | None
+    ) -> None:
+        self._plan, self._directory, self._say, self._made = plan, directory, say, made
+        self._began, self._wall_ahead = time.monotonic(), time.time() - time.monotonic()
+        self._journal = Journal(directory / "nemesis.jsonl")
+        self._historian = outcome.Historian(made)
+        self._nemesis = Nemesis(made, self._journal, lambda member: self._dba.acknowledges_for(member))
+        self._desk = habits.Desk(made, Journal(directory / "client-dba.jsonl"), outsider, self._nemesis.rebuild)
+        self._dba = Dba(self._desk, self._journal)
+        self._clients = _clients(plan, made, directory)
+        default_safety = not any(setting.startswith(("durability", "failover")) for setting in plan.settings)
+        self._trials = Trials(made, self._journal, self._nemesis, self._clients, default_safety=default_safety)
+        self._sightings: list[checker.Sighting] = []
+        self._ticks: list[checker.Ticks] = []
+        self._rounds = 0
+
+    def run(self) -> Result:
+        _prepare(self._made)
+        if Habit.EVENT in self._plan.habits:
+            event.create(self._desk)
         violations: list[str] = []
         contents: checker.Final | None = None
-        with self._working(made):
-            try:
-                self._break(made, nemesis, historian)
-            except Stuck as error:
-                violations.append(str(error))
-                outcome.snapshot(made, self._directory / "stuck.json")
-        if not violations:
-            violations += self._recovered(made)
-            contents = outcome.contents(made)
-        historian.look()
-        self._keep_logs(made)
-        lapses = nemesis.lapses()
-        violations += [f"{lapse.member}: {lapse.what} was not put back" for lapse in lapses if lapse.until == math.inf]
-        operations = checker.excuse(read_operations(self._directory), lapses)
-        history = historian.in_order()
-        counts = checker.count(operations)
-        if "engine=group" not in self._plan.settings:  # a group elects its primary before the log knows
-            violations += checker.check_primary_periods(operations, outcome.periods(history, wall_ahead=wall_ahead))
-        violations += _judge(operations, contents, counts)
-        violations += outcome.crashes(made.sandbox.directory, made.sandbox.layout.names)
-        timeline.write(
-            self._directory / "timeline.txt",
-            began=began,
-            wall_ahead=wall_ahead,
-            deeds=read_deeds(self._directory / "nemesis.jsonl"),
-            history=history,
-            operations=operations,
-            logs=self._directory / "logs",
-            violations=violations,
-        )
-        result = Result(
-            command=self._plan.command,
-            violations=violations,
-            counts=counts,
-            faults=dict(sorted(nemesis.done.items())),
-            decisions=dict(sorted(Counter(entry.kind for entry in history).items())),
-            rounds=self._rounds,
-            minutes=round((time.monotonic() - began) / 60, 1),
-            longest_gap=_longest_gap(operations),
-        )
-        (self._directory / "result.json").write_bytes(msgspec.json.format(msgspec.json.encode(result), indent=1))
-        return result
+        try:
+            with _working(self._clients):
+                self._break()
+            violations += self._recovered()
+            contents = outcome.contents(self._made)
+        except Stuck as error:
+            violations.append(str(error))
+            outcome.snapshot(self._made, self._directory / "stuck.json")
+        except Exception:  # noqa: BLE001 (what has happened so far must still be judged and told)
+            violations.append(f"the run cannot go on: {traceback.format_exc()}")
+        return self._result(violations, contents)
 
     # --- breaking --------------------------------------------------------------------------------------
 
-    def _break(self, made: Stage, nemesis: Nemesis, historian: outcome.Historian) -> None:
-        until = time.monotonic() + 60 * self._plan.minutes
-        targets = (Target.WATCHDOG,) if "watchdog" in made.sandbox.host(made.sandbox.layout.names[0]).units() else ()
+    def _break(self) -> None:
+        until, sandbox = time.monotonic() + 60 * self._plan.minutes, self._made.sandbox
+        targets = (Target.WATCHDOG,) if "watchdog" in sandbox.host(sandbox.layout.names[0]).units() else ()
         try:
-            for plan in schedule(self._plan.seed, targets=targets):
+            for plan in schedule(self._plan.seed, targets=targets, habits=self._plan.possible_habits):
                 if time.monotonic() > until:
                     break
                 self._rounds += 1
-                self._journal.note("round", str(self._rounds))
-                nemesis.strike(plan, until=until)
-                nemesis.heal()
-                self._await_progress(nemesis)
+                self._journal.note("round", str(self._rounds), "of trials" if plan.is_trial else "")
+                self._strike(plan, until)
+                self._nemesis.heal()
+                self._await_progress()
+                self._dba.end_round()
                 if plan.until_healthy:
-                    self._await_health(made, nemesis)
-                historian.look()
+                    self._await_health()
+                self._historian.look()
                 self._say(f"round {self._rounds}: {self._acknowledged()} acknowledged")
-                time.sleep(max(0.0, min(plan.calm, until - time.monotonic())))
+                sleep(plan.calm, until)
         finally:
-            nemesis.heal()
-            nemesis.resume()
-        self._await_health(made, nemesis)
-        historian.look()
+            self._nemesis.heal()
+            self._nemesis.resume()
+        self._await_health()
+
+    def _strike(self, plan: Round, until: float) -> None:
+        if plan.is_trial:
+            self._trials.await_claim(until)
+            self._dba.begin(plan.acts)
+            for fault in plan.faults:
+                self._trials.hold(fault, until=until)
+            return
+        self._dba.begin(act for act in plan.acts if not act.amid)
+        self._nemesis.strike(plan.faults, until=until)
+        self._dba.begin(act for act in plan.acts if act.amid)
+        sleep(plan.hold, until)
 
     def _acknowledged(self) -> int:
         return sum(client.acknowledged for client in self._clients)
 
-    def _await_progress(self, nemesis: Nemesis) -> None:
-        goal = self._acknowledged() + PROGRESS
+    def _await_progress(self) -> None:
+        goal, gives_way_at = self._acknowledged() + PROGRESS, time.monotonic() + GIVES_WAY_SECONDS
 
         def complaint() -> str:
-            nemesis.resume()
+            self._nemesis.resume()
+            if time.monotonic() > gives_way_at:
+                self._dba.end_all()
             return "" if self._acknowledged() >= goal else "clients do not get on"
 
-        if text := outcome.wait(complaint, PROGRESS_SECONDS):
-            raise Stuck(f"{text}, {PROGRESS_SECONDS:g} s after everything was healed")
+        self._await(complaint, PROGRESS_SECONDS)
 
-    def _await_health(self, made: Stage, nemesis: Nemesis) -> None:
+    def _await_health(self) -> None:
         self._journal.note("await health")
 
         def complaint() -> str:
-            nemesis.resume()
-            return nemesis.bring_back() or outcome.ill(made)
+            self._nemesis.resume()
+            unfinished = self._dba.end_all()
+            return self._nemesis.bring_back() or unfinished or outcome.ill(self._made)
 
-        if text := outcome.wait(complaint, HEALTHY_SECONDS):
-            raise Stuck(f"{HEALTHY_SECONDS:g} s after everything was healed, {text}")
+        self._await(complaint, HEALTHY_SECONDS)
         self._journal.note("healthy")
+        self._sightings += outcome.sightings(self._made)
+        if Habit.EVENT in self._plan.habits and not any(map(checker.check_events, self._ticks)):
+            self._ticks += filter(None, [event.watch(self._desk)])
 
-    # --- clients ---------------------------------------------------------------------------------------
-
-    @contextlib.contextmanager
-    def _working(self, made: Stage) -> Iterator[None]:
-        data = outcome.data_members(made)
-        members = {name: made.endpoint(name) for name in data}
-        kinds: list[tuple[type[Client], str]] = [(Appender, "")] * 2 + [(Teller, "")] * 2 + [(Changer, "")] * 3
-        kinds += [(Auditor, ""), *((Appender, name) for name in data)]
-        self._clients = [
-            kind(
-                number=number,
-                members=members,
-                database=made.database,
-                directory=self._directory,
-                seed=self._plan.seed,
-                stuck=stuck,
-                pause=self._plan.pause,
-            )
-            for number, (kind, stuck) in enumerate(kinds, start=1)
-        ]
-        for client in self._clients:
-            client.start()
-        try:
-            yield
-        finally:
-            for client in self._clients:
-                client.end()
-            for client in self._clients:
-                client.join(CLIENT_SECONDS)
-                assert not client.is_alive(), f"{client.name} does not end"
+    def _await(self, complaint: Callable[[], str], seconds: float) -> None:
+        since = time.monotonic()
+        if text := outcome.wait(complaint, seconds):
+            raise Stuck(f"stuck for {seconds:g} s after everything was healed @{since:.3f}: {text}")
 
     # --- judging ---------------------------------------------------------------------------------------
 
-    def _recovered(self, made: Stage) -> list[str]:
+    def _recovered(self) -> list[str]:
         """Wait until the cluster is healthy and all members are equal, without clients."""
+        made = self._made
+        self._await(lambda: event.drop(self._desk), PROGRESS_SECONDS)
         found = [outcome.wait(lambda: outcome.ill(made), HEALTHY_SECONDS)]
         found.append(outcome.wait(lambda: outcome.unequal(made), outcome.EQUAL_SECONDS))
-        complaints = [text for text in found if text]
+        complaints = [text for text in found if text] or outcome.different_rows(made)
         if complaints:
             outcome.snapshot(made, self._directory / "unequal.json")
         return complaints
 
-    def _keep_logs(self, made: Stage) -> None:
-        for name in made.sandbox.layout.names:
-            target = self._directory / "logs" / name / "log"
-            shutil.copytree(made.sandbox.directory / name / "log", target, dirs_exist_ok=True)
+    def _result(self, violations: list[str], contents: checker.Final | None) -> Result:
+        made, directory = self._made, self._directory
+        self._historian.look()
+        _keep_logs(made, directory)
+        outcome.snapshot(made, directory / "last.json")
+        lapses = self._nemesis.lapses()
+        violations += [f"{lapse.member}: {lapse.what} was not put back" for lapse in lapses if lapse.until == math.inf]
+        operations = checker.excuse(read_operations(directory), lapses)
+        deeds, history = read_deeds(directory / "nemesis.jsonl"), self._historian.in_order()
+        counts, judged = checker.count(operations), claims.Judged()
+        violations += claims.check_claims(self._trials.held, operations, deeds, judged)
+        violations += [text for seen in self._sightings for text in checker.check_sighting(seen, operations)]
+        violations += [text for ticks in self._ticks for text in checker.check_events(ticks)]
+        violations += outcome.crashes(made.sandbox.directory, made.sandbox.layout.names)
+        if not self._plan.is_group:  # a group elects its primary before the log knows
+            periods = outcome.periods(history, wall_ahead=self._wall_ahead)
+            violations += checker.check_primary_periods(operations, periods)
+        violations += _judge(operations, contents, counts)
+        effects = self._effects()
+        if not violations:
+            proved = effects | {"claims": judged.tolerated}
+            required = proved if self._plan.minutes >= THOROUGH_MINUTES else ()
+            violations += checker.check_effort(self._dba.tried, proved, required=required)
+        excerpt = timeline.write(
+            directory / "timeline.txt",
+            began=self._began,
+            wall_ahead=self._wall_ahead,
+            deeds=deeds,
+            history=history,
+            operations=operations,
+            logs=directory / "logs",
+            violations=violations,
+        )
+        result = Result(
+            command=self._plan.command,
+            violations=[timeline.since(self._began, text) for text in violations],
+            counts=counts,
+            faults=dict(sorted(self._nemesis.done.items())),
+            decisions=dict(sorted(Counter(entry.kind for entry in history).items())),
+            rounds=self._rounds,
+            minutes=round((time.monotonic() - self._began) / 60, 1),
+            longest_gap=_longest_gap(operations),
+            tried=dict(self._dba.tried),
+            effects=effects,
+            claims=judged,
+            sightings=len(self._sightings),
+            last_status=outcome.describe(made.status()),
+            excerpt=excerpt if violations else [],
+        )
+        (directory / "result.json").write_bytes(msgspec.json.format(msgspec.json.encode(result), indent=1))
+        return result
+
+    def _effects(self) -> dict[str, int]:
+        """The root job shows something only if it is both acknowledged and refused."""
+        jobs = [client for client in self._clients if isinstance(client, RootJob)]
+        effects = self._dba.effects + Counter(
+            {
+                Habit.ROOT_JOB: min(sum(job.acknowledged for job in jobs), sum(job.refused for job in jobs)),
+                Habit.EVENT: sum(not checker.check_events(ticks) for ticks in self._ticks),
+            }
+        )
+        return {habit.value: effects[habit] for habit in self._plan.possible_habits}
+
+
+def _clients(plan: Plan, made: Stage, directory: Path) -> list[Client]:
+    data = outcome.data_members(made)
+    members, roots = {name: made.endpoint(name) for name in data}, {name: outcome.root_of(made, name) for name in data}
+    kinds: list[tuple[type[Client], str]] = [(Appender, "")] * 2 + [(Teller, "")] * 2 + [(Changer, "")] * 3
+    kinds += [(Auditor, ""), *((Appender, name) for name in data)]
+    kinds += [(RootJob, name) for name in data if Habit.ROOT_JOB in plan.habits]
+    return [
+        kind(
+            number=number,
+            members=roots if kind is RootJob else members,
+            database=made.database,
+            directory=directory,
+            seed=plan.seed,
+            stuck=stuck,
+            pause=plan.pause,
+        )
+        for number, (kind, stuck) in enumerate(kinds, start=1)
+    ]
+
+
+@contextlib.contextmanager
+def _working(clients: Sequence[Client]) -> Iterator[None]:
+    for client in clients:
+        client.start()
+    try:
+        yield
+    finally:
+        for client in clients:
+            client.end()
+        for client in clients:
+            client.join(CLIENT_SECONDS)
+            assert not client.is_alive(), f"{client.name} does not end"
+
+
+def _keep_logs(made: Stage, directory: Path) -> None:
+    for name in made.sandbox.layout.names:
+        shutil.copytree(made.sandbox.directory / name / "log", directory / "logs" / name / "log", dirs_exist_ok=True)
 
 
 def _prepare(made: Stage) -> None:
     with connect_soon(made) as conn:
-        for statement in TABLES:
+        for statement in (*TABLES, *habits.TABLES):
             conn.execute(statement)
     if text := outcome.wait(lambda: outcome.unequal(made), outcome.EQUAL_SECONDS):
         raise RaftctlError(f"the new cluster's members differ: {text}")
@@ -255,6 +339,7 @@ def _judge(operations: Sequence[Operation], contents: checker.Final | None, coun
         return []
     found = checker.check_rows(operations, Work.APPEND, contents.appended, counts)
     found += checker.check_rows(operations, Work.TRANSFER, (row[0] for row in contents.ledger), counts)
+    found += checker.check_rows(operations, Work.PREPARE, contents.prepared, counts)
     found += checker.check_bank(operations, contents, balance=BALANCE)
     found += checker.check_registers(operations, contents.registers, counts)
     return found
@@ -263,29 +348,6 @@ def _judge(operations: Sequence[Operation], contents: checker.Final | None, coun
 def _longest_gap(operations: Sequence[Operation]) -> float:
     times = [op.ended for op in operations if op.outcome == "ok" and op.work is not Work.TOTAL]
     return round(max((b - a for a, b in itertools.pairwise(times)), default=0.0), 1)
-
-
-def summary(result: Result, directory: Path) -> str:
-    """Return a summary for people."""
-    c = result.counts
-    lines = [
-        f"{result.rounds} rounds in {result.minutes} minutes, longest pause of all clients {result.longest_gap} s",
-        (
-            f"acknowledged {c.acknowledged}, refused {c.failed}, unsure {c.unknown} ({c.surprising} of them present),"
-            f" totals read {c.reads}"
-        ),
-        (
-            f"{c.unpromised} more were acknowledged while somebody had changed what an acknowledgement rests on,"
-            f" {c.forgiven} of them are gone"
-        ),
-        "faults: " + ", ".join(f"{kind} {n}" for kind, n in result.faults.items()),
-        "decisions: " + ", ".join(f"{kind} {n}" for kind, n in result.decisions.items()),
-        f"lost {c.lost}, duplicates {c.duplicates}, violations {len(result.violations)}",
-    ]
-    if result.violations:
-        lines += [f"VIOLATION {text}" for text in result.violations[:20]]
-        lines += [f"the story: {directory / 'timeline.txt'}", f"again: {result.command}"]
-    return "\n".join(lines)
 
 
 def tell(text: str) -> None:

@@ -1,4 +1,4 @@
-"""The faults of a run: an endless sequence that depends only on the seed.
+"""The faults of a run and what its DBA does: an endless sequence that depends only on the seed and the habits.
 
 A fault names a role, not a member. The run decides who has that role."""
 
@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import enum
 import random
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final, TypeVar
 
 import msgspec
@@ -36,6 +36,28 @@ class Kind(enum.StrEnum):
     SETTINGS = "settings"  # what acknowledgements rest on, changed by hand on the primary
 
 
+class Habit(enum.StrEnum):
+    OUTSIDER = "outsider"  # a replica that is no member
+    ACKING_OUTSIDER = "acking-outsider"  # the same with semi-sync
+    BACKUP_LOCK = "backup-lock"
+    READ_LOCK = "read-lock"
+    LOG_ROTATION = "log-rotation"
+    XA = "xa"
+    LONG_DDL = "long-ddl"
+    GLOBALS = "globals"
+    STOPPED_APPLIER = "stopped-applier"
+    DELAY = "delay"
+    FILTER = "filter"
+    ROOT_JOB = "root-job"
+    EVENT = "event"
+
+
+OUTSIDERS: Final = (Habit.OUTSIDER, Habit.ACKING_OUTSIDER)
+ALL_THE_TIME: Final = (Habit.ROOT_JOB, Habit.EVENT)
+NOT_IN_A_GROUP: Final = (Habit.DELAY, Habit.FILTER)  # MySQL refuses them on a group's channels
+NEED_CALM: Final = (*OUTSIDERS, Habit.DELAY, Habit.FILTER)  # no fault until a controller can have seen them
+
+
 class Whom(enum.StrEnum):
     PRIMARY = "primary"
     LEADER = "leader"
@@ -51,18 +73,30 @@ class Fault(msgspec.Struct, frozen=True):
     target: Target
     after: float
     draw: float
+    restarts: bool = True  # a killed mysqld, by its service manager
+
+
+class Act(msgspec.Struct, frozen=True):
+    """The DBA begins a habit, before the faults of a round or `amid` them. It lasts for `rounds`."""
+
+    habit: Habit
+    draw: float
+    rounds: int
+    amid: bool
 
 
 class Round(msgspec.Struct, frozen=True):
     """Faults one after the other, then `hold` seconds, then all are undone.
 
     Then clients must be able to write. With `until_healthy` the whole cluster must be healthy, and `calm` seconds
-    pass."""
+    pass. In a round of trials, each fault takes one member away, and tests what `status` claimed before it."""
 
     faults: tuple[Fault, ...]
     hold: float
     until_healthy: bool
     calm: float
+    acts: tuple[Act, ...] = ()
+    is_trial: bool = False
 
 
 _WEIGHTS: Final = {
@@ -87,14 +121,64 @@ _WEIGHTS: Final = {
 _WHOM: Final = {Whom.PRIMARY: 5, Whom.LEADER: 2, Whom.OTHER: 2, Whom.ANYBODY: 2}
 _TARGETS: Final = {Target.MYSQLD: 4, Target.CONTROLLER: 3, Target.HOST: 3}
 _FAULTS: Final = {1: 6, 2: 3, 3: 1}
+_LOSSES: Final = {
+    (Kind.KILL, Target.HOST): 4,
+    (Kind.KILL, Target.MYSQLD): 3,
+    (Kind.KILL, Target.CONTROLLER): 1,
+    (Kind.FREEZE, Target.HOST): 2,
+    (Kind.FREEZE, Target.MYSQLD): 1,
+    (Kind.ISOLATE, Target.HOST): 3,
+}
+_ACTS: Final = {0: 3, 1: 5, 2: 2}
+TRIAL_SHARE: Final = 0.3
 HOLD_SECONDS: Final = 8.0
 CALM_SECONDS: Final = 5.0
 
 
-def schedule(seed: int, *, targets: tuple[Target, ...] = ()) -> Iterator[Round]:
-    """Yield rounds without end.
+def schedule(seed: int, *, targets: tuple[Target, ...] = (), habits: Collection[Habit] = ()) -> Iterator[Round]:
+    """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
     `targets`: more targets than mysqld, controller and host, for example a watchdog."""
+    choose, acts = random.Random(f"{seed} trials"), _acts(seed, habits)
+    for number, plan in enumerate(_rounds(seed, targets)):
+        trial = _trial(choose)
+        if choose.random() < TRIAL_SHARE or not number:
+            yield from _with_acts(trial, next(acts))
+        yield from _with_acts(plan, next(acts))
+
+
+def _with_acts(plan: Round, acts: tuple[Act, ...]) -> Iterator[Round]:
+    """Chance alone would rarely leave an acknowledging outsider alone with the primary. So that gets its own round."""
+    if alone := tuple(act for act in acts if act.habit is Habit.ACKING_OUTSIDER and act.draw < 0.5):
+        isolate = Fault(Kind.ISOLATE, Whom.PRIMARY, Target.HOST, 0.0, 0.0)
+        yield Round((isolate,), hold=0.0, until_healthy=False, calm=0.0, acts=alone, is_trial=True)
+    yield msgspec.structs.replace(plan, acts=tuple(act for act in acts if act not in alone))
+
+
+def _trial(choose: random.Random) -> Round:
+    faults = []
+    for _ in range(_pick(choose, {1: 3, 2: 1})):
+        kind, target = _pick(choose, _LOSSES)
+        faults.append(Fault(kind, _pick(choose, _WHOM), target, 0.0, choose.random(), restarts=False))
+    return Round(tuple(faults), hold=0.0, until_healthy=choose.random() < 0.3, calm=0.0, is_trial=True)
+
+
+def _acts(seed: int, habits: Collection[Habit]) -> Iterator[tuple[Act, ...]]:
+    """Yield the acts of each round. They come from a shuffled deck, so every habit gets its turn."""
+    choose = random.Random(f"{seed} DBA")
+    cards = [habit for habit in Habit if habit in habits and habit not in ALL_THE_TIME]
+    deck: list[Habit] = []
+    while True:
+        acts = []
+        for _ in range(_pick(choose, _ACTS) if cards else 0):
+            deck = deck or choose.sample(cards, len(cards))
+            habit = deck.pop()
+            amid = choose.random() < 0.25 and habit not in NEED_CALM
+            acts.append(Act(habit, choose.random(), rounds=choose.randint(1, 3), amid=amid))
+        yield tuple(acts)
+
+
+def _rounds(seed: int, targets: tuple[Target, ...]) -> Iterator[Round]:
     choose = random.Random(seed)
     targets_and_weights = _TARGETS | dict.fromkeys(targets, 1)
     while True:

@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 from raftctl.sandbox.distribution import MySQLDistribution
-from tests.chaos.run import Plan, Run, summary, tell
+from tests.chaos.run import Plan, Run, tell
+from tests.chaos.summary import summary
 from tests.support import disk
 
-MINUTES = 2.0
+MINUTES = 1.6
 SEED = int(os.environ.get("RAFTCTL_CHAOS_SEED", "1"))
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(1200)]
@@ -27,4 +28,6 @@ def test_nothing_acknowledged_is_lost_whatever_happens(distribution: MySQLDistri
     result = Run(plan, directory, tell).run()
     assert not result.violations, summary(result, directory)
     assert result.counts.acknowledged > 100
+    assert result.claims.tolerated + result.claims.nothing_at_risk > 0
+    assert sum(effects > 0 for effects in result.effects.values()) >= 3
     shutil.rmtree(directory)  # kept after a failure: it explains itself

@@ -1,6 +1,6 @@
 """Merge all records of a run in the order of time.
 
-These are the faults, the cluster's decisions, times without a successful client, and the logs."""
+These are the faults, what the DBA did, the cluster's decisions, times without a successful client, and the logs."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ GAP_SECONDS: Final = 1.0
 LOGS: Final = ("controller.log", "watchdog.log", "supervisor.log", "mysqld.err")
 _STAMP: Final = re.compile(r"^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:[,.](\d{1,6}))?(Z?)\d*\S* (.*)$")
 _BORING: Final = re.compile(r"\[(System|Warning|Note)\] (?!.*(ready for connections|starting as process|Received))")
+_TIME: Final = re.compile(r"@(\d+\.\d{3})")
+EXCERPT_BEFORE, EXCERPT_AFTER, EXCERPT_COLUMNS = 40, 20, 400
 
 Line = tuple[float, str, str]  # monotonic time, source, text
 
@@ -32,17 +34,30 @@ def write(
     operations: Sequence[Operation],
     logs: Path,
     violations: Sequence[str],
-) -> None:
-    """Write the timeline.
+) -> list[str]:
+    """Write the timeline, and beside it story.txt, which omits the logs. Returns the story around the first violation.
 
     `began` is second 0. `wall_ahead`: the wall clock minus the monotonic clock. `logs` has a directory per member."""
-    lines: list[Line] = [(d.at, "NEMESIS", f"{d.what} {d.whom} {d.detail}".strip()) for d in deeds]
+    lines: list[Line] = [(d.at, d.by, f"{d.what} {d.whom} {d.detail}".strip()) for d in deeds]
     lines += [(e.at_ms / 1000 - wall_ahead, "DECIDED", _decision(e)) for e in history]
     lines += _gaps(operations)
-    lines += _logged(logs, wall_ahead)
-    ordered = sorted(lines, key=lambda line: line[0])
-    head = "".join(f"VIOLATION {text}\n" for text in violations)
-    path.write_text(head + "".join(f"{at - began:+9.3f}  {source:<15}  {text}\n" for at, source, text in ordered))
+    dated = [(float(at[1]), "VIOLATION", since(began, text)) for text in violations if (at := _TIME.search(text))]
+    story = sorted(lines + sorted(dated)[:EXCERPT_AFTER])
+    head = [f"VIOLATION {since(began, text)}" for text in violations]
+
+    def shown(some: Iterable[Line]) -> list[str]:
+        return [f"{at - began:+9.3f}  {source:<15}  {text}" for at, source, text in some]
+
+    everything = sorted([*story, *_logged(logs, wall_ahead)], key=lambda line: line[0])
+    path.write_text("\n".join([*head, *shown(everything), ""]))
+    path.with_name("story.txt").write_text("\n".join([*head, *shown(story), ""]))
+    first = story.index(min(dated)) if dated else len(story)
+    return [line[:EXCERPT_COLUMNS] for line in shown(story[max(0, first - EXCERPT_BEFORE) : first + EXCERPT_AFTER])]
+
+
+def since(began: float, text: str) -> str:
+    """Turn the times in a violation into those of the timeline."""
+    return _TIME.sub(lambda at: f"{float(at[1]) - began:+.3f}", text)
 
 
 def _decision(entry: HistoryEntry) -> str:

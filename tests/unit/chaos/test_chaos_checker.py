@@ -10,14 +10,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.chaos.checker import (
+    ENABLED_EVENT,
+    TRIES_ENOUGH,
     Counts,
     Final,
     Lapse,
     PrimaryPeriod,
+    Sighting,
+    Ticks,
     check_bank,
+    check_effort,
+    check_events,
     check_primary_periods,
     check_register,
     check_rows,
+    check_sighting,
+    check_tables,
     count,
     excuse,
 )
@@ -225,3 +233,57 @@ def test_two_members_take_turns_in_one_reign() -> None:
 
 def test_a_member_that_never_was_primary_acknowledges() -> None:
     assert len(check_primary_periods([op(number=1, member="db3")], REIGNS)) == 1
+
+
+# --- members, events and the run's own effort -----------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("absent", "found"),
+    [
+        (op(number=2), 1),
+        (op(number=2, work=Work.TRANSFER), 1),
+        (op(number=2, ended=6.0), 0),
+        (op(number=2, outcome=Outcome.UNKNOWN), 0),
+        (op(number=2, outcome=Outcome.UNPROMISED), 0),
+    ],
+)
+def test_a_member_must_have_what_was_acknowledged_before(absent: Operation, found: int) -> None:
+    assert len(check_sighting(Sighting(member="db2", since=5.0, numbers=[1]), [op(number=1), absent])) == found
+
+
+def test_an_acknowledged_xa_prepare_must_end_as_a_row() -> None:
+    counts = Counts()
+    assert len(check_rows([op(number=1, work=Work.PREPARE)], Work.PREPARE, [], counts)) == counts.lost == 1
+
+
+@pytest.mark.parametrize(
+    ("tables", "found"),
+    [
+        ({"t": [(2, "b"), (1, "a")]}, 0),
+        ({"t": [(1, "a")]}, 1),
+        ({"t": [(1, "a"), (2, "c")]}, 1),
+        ({"t": [(1, "a"), (2, "b"), (2, "b")]}, 1),
+        ({}, 1),
+        ({"t": [(1, "a"), (2, "b")], "u": []}, 1),
+    ],
+)
+def test_every_member_has_the_rows_of_the_primary(tables: dict[str, list[tuple[int, str]]], found: int) -> None:
+    same = {"t": [(1, "a"), (2, "b")]}
+    assert len(check_tables({"db1": same, "db2": same, "db3": tables}, "db1")) == found
+
+
+@pytest.mark.parametrize(
+    ("primary", "replica", "found"),
+    [([ENABLED_EVENT], [], 0), ([], [], 1), ([ENABLED_EVENT], [ENABLED_EVENT], 1), ([ENABLED_EVENT, "retired"], [], 1)],
+)
+def test_only_the_enabled_event_runs_and_only_on_the_primary(
+    primary: list[str], replica: list[str], found: int
+) -> None:
+    assert len(check_events(Ticks(at=0.0, primary="db1", ran={"db1": primary, "db2": replica}))) == found
+
+
+def test_a_run_cannot_pass_by_doing_nothing() -> None:
+    assert check_effort({"xa": TRIES_ENOUGH, "delay": 1}, {"xa": 1}, required=["xa"]) == []
+    assert len(check_effort({"xa": TRIES_ENOUGH}, {"xa": 0}, required=[])) == 1
+    assert len(check_effort({}, {}, required=["claims"])) == 1

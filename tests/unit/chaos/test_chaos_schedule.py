@@ -1,18 +1,43 @@
-"""The schedule depends only on the seed, and includes every kind of fault."""
+"""The schedule depends only on the seed, and includes every kind of fault and every habit."""
 
 from __future__ import annotations
 
 import itertools
+from collections.abc import Collection
 
+from tests.chaos.habits import STEPS
 from tests.chaos.nemesis import DEEDS
-from tests.chaos.schedule import Kind, schedule
+from tests.chaos.schedule import ALL_THE_TIME, NEED_CALM, Habit, Kind, Round, Whom, schedule
+
+
+def rounds(seed: int, count: int, habits: Collection[Habit] = tuple(Habit)) -> list[Round]:
+    return list(itertools.islice(schedule(seed, habits=habits), count))
 
 
 def test_a_seed_has_one_schedule() -> None:
-    first, again, other = (list(itertools.islice(schedule(seed), 20)) for seed in (7, 7, 8))
-    assert first == again != other
+    assert rounds(7, 20) == rounds(7, 20, tuple(reversed(Habit))) != rounds(8, 20)
 
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
-    rounds = itertools.islice(schedule(1), 300)
-    assert {fault.kind for plan in rounds for fault in plan.faults} == set(Kind) == set(DEEDS)
+    assert {fault.kind for plan in rounds(1, 400) for fault in plan.faults} == set(Kind) == set(DEEDS)
+
+
+def test_every_habit_comes_soon_and_is_carried_out() -> None:
+    assert {act.habit for plan in rounds(1, 30) for act in plan.acts} == set(Habit) - set(ALL_THE_TIME) == set(STEPS)
+
+
+def test_only_chosen_habits_come_and_the_faults_stay() -> None:
+    assert {act.habit for plan in rounds(1, 50, [Habit.XA, Habit.EVENT]) for act in plan.acts} == {Habit.XA}
+    assert not any(plan.acts for plan in rounds(1, 50, ()))
+    every, none = ([plan.faults for plan in rounds(1, 60, some) if not plan.is_trial] for some in (tuple(Habit), ()))
+    assert every[:30] == none[:30]
+
+
+def test_what_a_controller_must_see_first_never_begins_amid_faults() -> None:
+    amid = {act.habit for plan in rounds(1, 400) for act in plan.acts if act.amid}
+    assert amid == set(STEPS) - set(NEED_CALM)
+
+
+def test_an_acknowledging_outsider_is_left_alone_with_the_primary() -> None:
+    beside = [plan.faults[0] for plan in rounds(1, 100) for act in plan.acts if act.habit is Habit.ACKING_OUTSIDER]
+    assert (Kind.ISOLATE, Whom.PRIMARY) in {(fault.kind, fault.whom) for fault in beside}

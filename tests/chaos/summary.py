@@ -1,0 +1,70 @@
+"""The result of a run, for programs and for people."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from tests.chaos import checker
+from tests.chaos.claims import Judged
+
+
+class Result(msgspec.Struct):
+    """`violations` is empty after a clean run.
+
+    `faults` are counted by kind, `decisions` by kind of history entry, `tried` and `effects` by habit.
+    `sightings`: how often a member's rows were checked in the course of the run.
+    `excerpt`: the story around the first violation."""
+
+    command: str
+    violations: list[str]
+    counts: checker.Counts
+    faults: dict[str, int]
+    decisions: dict[str, int]
+    rounds: int
+    minutes: float
+    longest_gap: float
+    tried: dict[str, int]
+    effects: dict[str, int]
+    claims: Judged
+    sightings: int
+    last_status: str
+    excerpt: list[str]
+
+
+def summary(result: Result, directory: Path) -> str:
+    """Return a summary for people."""
+    c, judged = result.counts, result.claims
+    lines = [
+        f"{result.rounds} rounds in {result.minutes} minutes, longest pause of all clients {result.longest_gap} s",
+        (
+            f"acknowledged {c.acknowledged}, refused {c.failed}, unsure {c.unknown} ({c.surprising} of them present),"
+            f" totals read {c.reads}"
+        ),
+        (
+            f"{c.unpromised} more were acknowledged while somebody had changed what an acknowledgement rests on,"
+            f" {c.forgiven} of them are gone"
+        ),
+        "faults: " + ", ".join(f"{kind} {n}" for kind, n in result.faults.items()),
+        "DBA, with effect: " + (", ".join(_effect(result, habit) for habit in result.effects) or "none"),
+        (
+            f"claims judged in {judged.trials} trials ({judged.disturbed} disturbed): a failure is tolerated"
+            f" {judged.tolerated}, nothing is at risk {judged.nothing_at_risk};"
+            f" members read on the way {result.sightings}"
+        ),
+        "decisions: " + ", ".join(f"{kind} {n}" for kind, n in result.decisions.items()),
+        f"lost {c.lost}, duplicates {c.duplicates}, violations {len(result.violations)}",
+    ]
+    if result.violations:
+        lines += [f"VIOLATION {text}" for text in result.violations[:20]]
+        lines += ["", *result.excerpt, "", f"last status: {result.last_status}"]
+        lines += [
+            f"in {directory}: story.txt, timeline.txt (with the logs), last.json, logs/",
+            f"again: {result.command}",
+        ]
+    return "\n".join(lines)
+
+
+def _effect(result: Result, habit: str) -> str:
+    return f"{habit} {result.effects[habit]}" + (f" of {result.tried[habit]}" if habit in result.tried else "")

@@ -1,0 +1,93 @@
+"""Ask `status`, take one member away, and watch what happens. tests/chaos/claims.py judges it."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from raftctl.errors import RaftctlError
+from raftctl.sandbox.cluster import Target
+from tests.chaos import outcome
+from tests.chaos.claims import Claim, Trial, shows_survival
+from tests.chaos.clients import Client
+from tests.chaos.journal import Journal
+from tests.chaos.nemesis import Nemesis
+from tests.chaos.schedule import Fault, Kind
+from tests.support.stage import Stage
+
+RESUME_SECONDS: Final = 90.0  # more than failover.cooldown
+UNPROMISED_SECONDS: Final = 3.0  # where status promised nothing
+READY_SECONDS: Final = 15.0
+STATUS_SECONDS: Final = 6.0
+
+
+class Trials:
+    """`default_safety`: no setting of the run changes which failures the cluster survives."""
+
+    def __init__(
+        self, stage: Stage, journal: Journal, nemesis: Nemesis, clients: Sequence[Client], *, default_safety: bool
+    ) -> None:
+        self._stage = stage
+        self._journal = journal
+        self._nemesis = nemesis
+        self._clients = clients
+        self._default_safety = default_safety
+        self._lease_seconds = nemesis.state().settings.lease_ttl
+        self.held: list[Trial] = []
+
+    def await_claim(self, until: float) -> None:
+        """Give the cluster some time to recover from the last round, so that there is a claim to judge."""
+        seconds = min(READY_SECONDS, until - time.monotonic())
+        outcome.wait(lambda: "" if self._stage.status().failures_tolerated else "tolerates nothing", seconds)
+
+    def hold(self, fault: Fault, *, until: float) -> None:
+        """Cause the fault, and return when writes have resumed or had their time, at the latest at `until`."""
+        time.sleep(max(0.0, min(self._journal.settled_at, until) - time.monotonic()))
+        if time.monotonic() + self._lease_seconds > until:
+            return
+        asked_at, status = time.monotonic(), self._stage.cluster.status(STATUS_SECONDS)
+        with_data = sum(row.role == "data" and row.vote == "voter" for row in status.members)
+        claim = Claim(
+            at=asked_at,
+            health=status.health.value,
+            failures_tolerated=status.failures_tolerated,
+            at_risk=status.at_risk.transactions,
+            is_redundant=self._default_safety and status.quorum.voters >= 3 and with_data >= 2,
+        )
+        struck = self._nemesis.cause(fault, status)
+        if struck is None or not any(row.name == struck.whom and row.via == "api" for row in status.members):
+            return
+        counts_from = time.monotonic() + self._lease_seconds + 1
+        trial = Trial(
+            claim=claim,
+            fault=struck.what,
+            victim=struck.whom,
+            failed_at=struck.at,
+            counts_from=counts_from,
+            until=counts_from + (RESUME_SECONDS if claim.promises_writes else UNPROMISED_SECONDS),
+            cut_off=fault.kind is Kind.ISOLATE or fault.target is Target.HOST,
+        )
+        self.held.append(self._watch(trial, until))
+
+    def _watch(self, trial: Trial, until: float) -> Trial:
+        while not (writer := self._writer(trial)) and time.monotonic() < min(trial.until, until):
+            time.sleep(0.1)
+        sighting = None
+        if writer and trial.claim.at_risk == 0:
+            with contextlib.suppress(RaftctlError):
+                sighting = outcome.sighting(self._stage, writer, since=trial.claim.at)
+        timed_out = not writer and time.monotonic() >= trial.until
+        self._journal.note("writes go on" if writer else "no writes", writer, f"without {trial.victim}")
+        if timed_out and trial.claim.promises_writes:
+            outcome.snapshot(self._stage, self._journal.directory / f"false-claim-{len(self.held) + 1}.json")
+            self._journal.note("status", "", outcome.describe(self._stage.status()))
+        return msgspec.structs.replace(trial, until=time.monotonic(), timed_out=timed_out, sighting=sighting)
+
+    def _writer(self, trial: Trial) -> str:
+        """Return the member that acknowledges writes now, or ""."""
+        latest = (client.latest for client in self._clients)
+        return next((op.member for op in latest if op and shows_survival(op, trial)), "")
