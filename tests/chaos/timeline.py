@@ -19,7 +19,8 @@ LOGS: Final = ("controller.log", "watchdog.log", "supervisor.log", "mysqld.err")
 _STAMP: Final = re.compile(r"^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:[,.](\d{1,6}))?(Z?)\d*\S* (.*)$")
 _BORING: Final = re.compile(r"\[(System|Warning|Note)\] (?!.*(ready for connections|starting as process|Received))")
 _TIME: Final = re.compile(r"@(\d+\.\d{3})")
-EXCERPT_BEFORE, EXCERPT_AFTER, EXCERPT_COLUMNS = 40, 20, 400
+EXCERPT_BEFORE, EXCERPT_AFTER, EXCERPT_COLUMNS = 40, 30, 400
+VIOLATIONS_IN_STORY: Final = 5  # one fault can lose hundreds of writes
 
 Line = tuple[float, str, str]  # monotonic time, source, text
 
@@ -42,7 +43,7 @@ def write(
     lines += [(e.at_ms / 1000 - wall_ahead, "DECIDED", _decision(e)) for e in history]
     lines += _gaps(operations)
     dated = [(float(at[1]), "VIOLATION", since(began, text)) for text in violations if (at := _TIME.search(text))]
-    story = sorted(lines + sorted(dated)[:EXCERPT_AFTER])
+    story = sorted(lines + sorted(dated)[:VIOLATIONS_IN_STORY])
     head = [f"VIOLATION {since(began, text)}" for text in violations]
 
     def shown(some: Iterable[Line]) -> list[str]:
