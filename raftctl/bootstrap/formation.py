@@ -30,6 +30,7 @@ from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import has_channels, reset_binary_logs
+from raftctl.planner.outlook import outlook_of_answers
 
 _API_SECONDS: Final = 2.0
 _READ_ONLY_SECONDS: Final = 10.0
@@ -179,7 +180,8 @@ def _first_entry(cluster: ClusterInventory, conn: Connection, *, primary: str, b
 
 def read_status(api: ApiClient, members: Mapping[str, Member]) -> ClusterStatus:
     """Ask every controller. A single one may be cut off, and would then call the others unreachable."""
-    return build_status(members=members, answers=api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts))
+    answers = api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts)
+    return build_status(members=members, answers=answers, foresee=outlook_of_answers)
 
 
 def wait_until_healthy(
@@ -200,6 +202,8 @@ def wait_until_healthy(
         nonlocal shown
         status = read_status(api, members)
         issues = [issue for issue in status.issues if (issue.code, issue.member) not in tolerated]
+        # A single point of failure follows from other issues, and moves with the primary.
+        issues = [issue for issue in issues if issue.code is not IssueCode.SINGLE_POINT_OF_FAILURE]
         if not issues:
             return status
         problem = "; ".join(f"{issue.member}: {issue.text}" if issue.member else issue.text for issue in issues)

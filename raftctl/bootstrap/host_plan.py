@@ -14,6 +14,7 @@ from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.cluster.state import Member, Settings
+from raftctl.cluster.timers import with_times
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 from raftctl.member_files import config as c
@@ -64,6 +65,8 @@ def plan_host(
 
     For a running cluster, pass its `members` and `settings`; they replace the inventory's. `joins`: the host is being
     added to a running cluster."""
+    if settings and found.config:  # the log's Raft timers replace the file's, so changing them needs no restart
+        settings = with_times(settings, found.config.raft.election_timeout, found.config.raft.heartbeat_interval)
     config = controller_config(
         cluster,
         host,

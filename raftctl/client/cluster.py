@@ -19,9 +19,9 @@ from raftctl.client.dial import dial_from_host
 from raftctl.client.known_servers import known_servers, with_known_ports
 from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters, require_operator
 from raftctl.client.selection import Selection, Via
-from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.facts import MemberFacts, Outlook
 from raftctl.cluster.issues import NOT_ASKED
-from raftctl.cluster.state import Member, MemberRole, ServerCertificate
+from raftctl.cluster.state import ClusterState, Member, MemberRole, ServerCertificate
 from raftctl.cluster.status import Answer, DirectAnswer, build_status
 from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode, MemberRow
 from raftctl.errors import NoQuorumError, UsageError
@@ -72,7 +72,7 @@ class Cluster:
         else:  # no controller answered: prefer the route (direct or SSH) on which a mysqld answered
             way, answers = min(found, key=lambda one: all(isinstance(answer, str) for answer in one[1].values()))
         via = dict.fromkeys(answers, "ssh") if way is self._tunnelled else {}
-        return build_status(members=members, answers=answers, now_via=via, cluster=self.name)
+        return build_status(members=members, answers=answers, foresee=_foresee, now_via=via, cluster=self.name)
 
     def overview(self, timeout: float | None = None) -> ClusterStatus:
         """Get the cluster's status from one controller. If it is incomplete, call `self.status`.
@@ -261,9 +261,15 @@ def _open_if_possible(
     try:
         return _open(inventory, options.via)
     except tolerated as error:
-        unasked = build_status(members=inventory.members(), answers={}, cluster=inventory.name)
+        unasked = build_status(members=inventory.members(), answers={}, foresee=_foresee, cluster=inventory.name)
         why = Issue(IssueCode.QUORUM_UNKNOWN, None, f"{error}; {error.hint}")
         return msgspec.structs.replace(unasked, issues=(why,))
+
+
+def _foresee(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+    from raftctl.planner.outlook import outlook_of_answers  # slow to import, and a healthy cluster does not need it
+
+    return outlook_of_answers(state, facts, voters)
 
 
 def _is_complete(found: ClusterStatus, members: Mapping[str, Member]) -> bool:

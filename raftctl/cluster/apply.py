@@ -151,7 +151,7 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return Rejection.WRONG_PHASE
     if command.settings == state.settings:
         return Rejection.NOTHING_TO_DO
-    # Both times are also in each controller's own configuration, and the running MySQL group uses `group_name`.
+    # Both times change with a record instead (`cluster/timers.py`). The running MySQL group uses `group_name`.
     fixed = ("election_timeout", "heartbeat_interval", "group_name")
     if any(getattr(command.settings, name) != getattr(state.settings, name) for name in fixed):
         return Rejection.INVALID_SETTINGS

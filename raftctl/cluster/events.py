@@ -63,6 +63,7 @@ class Event(enum.StrEnum):
     RAISE_VERSION = "raise-version", Severity.INFO
 
     # What members report with the command `Record`
+    CHANGE_TIMERS = "change-timers", Severity.INFO  # by the leader only: see `cluster/timers.py`
     OPENED = "opened", Severity.INFO, "accepts writes"
     FIRST_WRITE = "first-write", Severity.INFO, "has acknowledged its first write"
     REJOINED = "rejoined", Severity.INFO

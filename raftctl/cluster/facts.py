@@ -111,6 +111,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     note: str = ""  # one line for the operator: what the controller does now, or what blocks it
     knows_version: int = FIRST_CLUSTER_VERSION  # the highest cluster version that its program knows
     long_names: bool = False  # its program can work with the names of `raftctl.cluster.names.is_long`
+    timers: int | None = None  # the serial of the Raft timers that it uses; None if its program cannot change them
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -138,13 +139,25 @@ class MemberReport(msgspec.Struct, frozen=True):
         return self.mysql.needs_rebuild if self.mysql else ""
 
 
+class Outlook(msgspec.Struct, frozen=True):
+    """What the planner expects of the next faults (`planner/outlook.py`).
+
+    `single_points`: the members whose loss would stop writes that the configuration should survive, with the cause.
+    `transactions_at_risk`: None if the primary is not observed."""
+
+    failures_tolerated: int = 0
+    single_points: dict[str, str] = {}
+    transactions_at_risk: int | None = None
+
+
 class MemberFacts(msgspec.Struct, frozen=True):
     """The answer of `GET /v1/member`.
 
     `state`: the cluster state applied on this member.
     `connected`: the members whose controllers are connected to this controller.
     `quorum_contact_seconds`: time since the leader's last contact with a majority (leader only).
-    `primary_held`: the GTIDs on the primary's disk, according to its last report to this member."""
+    `primary_held`: the GTIDs on the primary's disk, according to its last report to this member.
+    `executed_earlier`: what this member's mysqld had executed one to two seconds ago."""
 
     node: str
     version: str  # raftctl's version
@@ -159,3 +172,5 @@ class MemberFacts(msgspec.Struct, frozen=True):
     watchdog_secrets: str = ""  # fingerprint of the watchdog's secrets; "" if unknown or if there is no watchdog
     certificate: CertificateFacts | None = None  # None if the controller's trusted authorities do not accept it
     held_back: tuple[str, ...] = ()  # leader only: the reasons why its next steps must wait
+    outlook: Outlook | None = None  # leader only
+    executed_earlier: GTIDSet | None = None

@@ -21,6 +21,7 @@ from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase
+from raftctl.cluster.timers import times_of, with_times
 from raftctl.consensus.types import Config, NotLeader, RaftEvent, Role
 from raftctl.controller.certificates import Certificates
 from raftctl.controller.coordination import messages
@@ -141,6 +142,8 @@ class Node:
             history=self.history,
         )
         self.log.listen(self._outside_fence.state_changed)
+        self._timers_serial = 0
+        self.log.listen(self._follow_timers)
 
     def _make_raft(self) -> RaftNode:
         config = self.config
@@ -321,6 +324,21 @@ class Node:
         self.leader.lead(role is Role.LEADER)
         self._reporter.report_now()
 
+    def _follow_timers(self, before: ClusterState, after: ClusterState) -> None:
+        """Give Raft, the lease and the watchdog the log's timers. Those of the configuration serve until then."""
+        self.raft.retime(*times_of(after.settings))
+        if self.log.timers.serial == self._timers_serial:
+            return
+        self._timers_serial = self.log.timers.serial
+        if times_of(after.settings) != times_of(before.settings):
+            self.raft.snapshot_soon()
+        if after.settings.election_timeout < before.settings.election_timeout:
+            self.lease.shorten(clock.now(), ttl=after.settings.lease_ttl)
+            self.leader.book.listen_anew(clock.now())
+        if self.watchdog is not None:
+            self.watchdog.renew()
+        self._reporter.report_now()
+
     def _superseded(self, later: int, branch: str) -> None:
         """Fence mysqld and switch to an empty Raft log.
 
@@ -383,16 +401,17 @@ class Node:
 
     def report(self, seq: int = 0) -> MemberReport:
         if self.reconciler is not None:
-            return self.reconciler.report(seq=seq)
-        state = self.log.state
-        return MemberReport(member=self.name, seq=seq, version=state.version, epoch=state.epoch)
+            return msgspec.structs.replace(self.reconciler.report(seq=seq), timers=self._timers_serial)
+        state, timers = self.log.state, self._timers_serial
+        return MemberReport(member=self.name, seq=seq, version=state.version, epoch=state.epoch, timers=timers)
 
     def facts(self) -> MemberFacts:
         """Return what this controller knows about itself and the cluster (`GET /v1/member`)."""
         report, state, status = self.report(), self.state, self.raft.status()
-        contact_age = status.quorum_contact_age
+        contact_age, wanted = status.quorum_contact_age, self.log.timers.wanted
         of_primary = self.leader.book.latest(state.primary or state.previous_primary)
         seen = of_primary.mysql.observation if of_primary and of_primary.mysql else None
+        earlier = self.leader.book.earlier(self.name)
         return MemberFacts(
             node=report.member,
             version=__version__,
@@ -407,7 +426,7 @@ class Node:
                 learners=status.learners,
             ),
             report=report,
-            state=msgspec.structs.replace(state, history=()),
+            state=msgspec.structs.replace(state, history=(), settings=with_times(state.settings, *wanted)),
             connected=status.connected,
             quorum_contact_seconds=contact_age if contact_age is not None and math.isfinite(contact_age) else None,
             secrets=self._secrets_file.in_use if self._secrets_file is not None else "",
@@ -416,6 +435,8 @@ class Node:
             password_in_use=self.reconciler is None or self.reconciler.password_in_use,
             held_back=tuple(refusal.text for refusal in self.leader.refusals),
             primary_held=seen.holds if seen else GTIDSet(),
+            outlook=self.leader.outlook(),
+            executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
         )
 
     def _password(self, user: str, uid: str = "") -> Secret:

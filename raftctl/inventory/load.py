@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
+import math
 import os
 import re
 from collections.abc import Callable, Mapping
@@ -16,6 +17,7 @@ from raftctl.cluster.durability import default_policy
 from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
 from raftctl.cluster.state import Engine, MemberRole, Settings
+from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, default_heartbeat, times_of, with_times
 from raftctl.errors import UsageError
 from raftctl.inventory import mistakes, model, relations
 from raftctl.inventory.ansible_config import is_safe
@@ -36,15 +38,14 @@ from raftctl.inventory.ssh_access import ssh_access
 from raftctl.inventory.templates import filled
 from raftctl.inventory.yaml_file import parse_yaml
 
-ELECTION_TIMEOUT_MIN = 0.05  # seconds; with less, normal pauses of a machine look like a dead leader
-HEARTBEAT_INTERVAL_MIN = 0.005
-
 # The settings that `raftctl config` can change: name in the inventory -> field of Settings.
 SETTINGS = {
     "durability": "durability",
     "durability_policy": "durability_policy",
     "failover.automatic": "failover_automatic",
     "failover.cooldown": "failover_cooldown",
+    "raft.election_timeout": "election_timeout",
+    "raft.heartbeat_interval": "heartbeat_interval",
 }
 GROUP_SETTINGS = {f"group.{name}": f"group_{name}" for name in CHANGEABLE}  # only with the engine `group`
 
@@ -177,30 +178,35 @@ def _values(host: str, tree: GroupTree, path: Path) -> dict[str, Any]:
     return values | {"inventory_dir": os.path.abspath(path if path.is_dir() else path.parent)}  # noqa: PTH100
 
 
-_TIMES = ("raft.election_timeout", "raft.heartbeat_interval")
-_TIMES_HINT = "the Raft timeouts cannot change after bootstrap, because safe fencing of the primary depends on them"
-
-
 def changed_settings(path: Path, cluster: str, running: Settings, changes: Mapping[str, Any]) -> Settings:
     """Apply `changes` to the `running` settings. Raises UsageError if the result is invalid.
 
-    `changes` uses the names of the inventory (`failover.cooldown: 30s`). `path` is the inventory file."""
+    `changes` uses the names of the inventory (`failover.cooldown: 30s`). `path` is the inventory file.
+    A heartbeat interval that has its default value follows the election timeout."""
     tree = read_inventory(path)
     where = (cluster, "raftctl")
     section = dict(_section(cluster, tree, path) or {})
     engine = _cluster(cluster, tree, path, Fields(section, where)).engine
     known = _changeable(engine)
-    for name, value in {**as_written(running, engine), **changes}.items():
+    values: dict[str, Any] = {**as_written(running, engine)}
+    if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
+        values["raft.heartbeat_interval"] = None
+    for name, value in {**values, **changes}.items():
         if name not in known:
             refuse_group_setting(where, name)
-            hint = _TIMES_HINT if name in _TIMES else suggestion(name, known)
+            hint = suggestion(name, known)
             fault((*where, *name.split(".")), "is not a setting that can change while the cluster runs", hint=hint)
         if value == "":
             fault((*where, *name.split(".")), "has no value")
         _put(section, name, value, where)
     checked = _cluster(cluster, tree, path, Fields(section, where))
     relations.check({cluster: checked})
-    return msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
+    after = msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
+    if [*map(format_duration, times_of(after))] == [*map(format_duration, times_of(running))]:
+        return with_times(after, *times_of(running))  # writing and reading a time may change its last digit
+    if math.isclose(after.heartbeat_interval, usual := default_heartbeat(after.election_timeout)):
+        return with_times(after, after.election_timeout, usual)
+    return after
 
 
 def _changeable(engine: Engine) -> dict[str, str]:
@@ -274,7 +280,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
             failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
             election_timeout=election_timeout,
             heartbeat_interval=raft.duration(
-                "heartbeat_interval", min(0.3, 0.3 * election_timeout), low=HEARTBEAT_INTERVAL_MIN
+                "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
             ),
             **group,
         ),

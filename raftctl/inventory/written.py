@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftctl.inventory.fields import format_duration
 from raftctl.inventory.load import as_written
 from raftctl.inventory.model import ClusterInventory
 
@@ -18,8 +17,6 @@ def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
         "engine": cluster.engine.value,
         **as_written(settings, cluster.engine),
         **({"group.group_name": settings.group_name} if settings.group_name else {}),
-        "raft.election_timeout": format_duration(settings.election_timeout),
-        "raft.heartbeat_interval": format_duration(settings.heartbeat_interval),
         "raft.log_batch_size": cluster.log_batch_size,
         "monitoring.enabled": cluster.monitoring,
         **{f"mysql.{key}": values.pop() for key, values in mysql.items() if len(values) == 1},

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, Protocol
 
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover
@@ -63,6 +63,10 @@ class EngineRules(MysqldRules, ForceRules, Protocol):
     def explain_loss(
         self, state: ClusterState, view: ClusterView, member: str, *, leader: str
     ) -> Explanation | list[Refusal]: ...
+
+    def explain_losses(self, state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation: ...
+
+    def successors(self, state: ClusterState, view: ClusterView) -> Collection[str]: ...
 
 
 _RULES: Final[Mapping[Engine, EngineRules]] = {Engine.SEMI_SYNC: semi_sync, Engine.GROUP: group}

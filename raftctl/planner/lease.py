@@ -42,6 +42,10 @@ class Lease:
         self._until = sent + ttl if epoch > self._epoch else max(self._until, sent + ttl)
         self._epoch = epoch
 
+    def shorten(self, now: float, *, ttl: float) -> None:
+        """Let the lease end within `ttl` seconds. It may have been granted under a longer election timeout."""
+        self._until = min(self._until, now + ttl)
+
     def remaining(self, epoch: int, now: float) -> float:
         """Return the seconds until the lease ends, 0.0 if it has ended or is not for `epoch`."""
         return max(0.0, self._until - now) if epoch == self._epoch else 0.0

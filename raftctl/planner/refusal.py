@@ -49,6 +49,7 @@ class Reason(enum.StrEnum):
     ALREADY_UNDER_WAY = "already-under-way"
     INVALID_ROLE = "invalid-role"
     INVALID_MEMBER = "invalid-member"
+    INVALID_SETTINGS = "invalid-settings"
     NEEDS_UPGRADE = "needs-upgrade"
     RAFT_REFUSED = "raft-refused"
     NOT_SUPPORTED = "not-supported"  # by this engine

@@ -71,6 +71,10 @@ class ReportBook:
             self._listening_since = now
         self._attended = now
 
+    def listen_anew(self, now: float) -> None:
+        """Count silence from `now`, because members have just been given less time."""
+        self._listening_since = now
+
     def age(self, member: str, now: float) -> float:
         """Return the seconds since the member's last report, infinity if there was none."""
         kept = self._kept.get(member)
@@ -82,6 +86,11 @@ class ReportBook:
 
     def all_latest(self) -> dict[str, MemberReport]:
         return {name: kept.report for name, kept in self._kept.items()}
+
+    def earlier(self, member: str) -> MemberReport | None:
+        """Return a report of the member that is at least CAUGHT_UP_SECONDS old."""
+        kept = self._kept.get(member)
+        return kept.earlier if kept else None
 
     def view(
         self,

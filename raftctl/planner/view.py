@@ -50,7 +50,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     `listening_seconds`: how long this controller has been receiving reports. A pause of its process restarts this time.
     `version_seconds`: time since this controller applied the current version of the state.
     `failover_seconds`: time since this controller learned of the last failover. The failover may have begun earlier.
-    `voters` and `learners`: Raft's configuration."""
+    `voters` and `learners`: Raft's configuration.
+    `lease_timeout`: the longest election timeout under which a lease that may still run was granted."""
 
     members: dict[str, Seen]
     listening_seconds: float
@@ -58,6 +59,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     failover_seconds: float = float("inf")
     voters: tuple[str, ...] = ()
     learners: tuple[str, ...] = ()
+    lease_timeout: float = 0.0
 
     @property
     def waited_seconds(self) -> float:

@@ -28,7 +28,7 @@ MAY_IMPORT = {
     "untrusted_files": set(),
     "socket_owner": set(),
     "member_files": {"cluster", "consensus", "raftnode", "inventory", "durable_file"},
-    "client": {"tls", "cluster", "member_files", "mysql", "hosts", "inventory"},
+    "client": {"tls", "planner", "cluster", "member_files", "mysql", "hosts", "inventory"},
     "controller": {
         "controller",
         "planner",

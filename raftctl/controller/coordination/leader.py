@@ -10,18 +10,22 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import AnyCommand, LearnCertificate, Record
+from raftctl.cluster.commands import AnyCommand, ChangeSettings, LearnCertificate, Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.facts import MemberReport, Outlook
+from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
-from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.state import ClusterState, Phase, Settings
+from raftctl.cluster.timers import with_times
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import LeaseGrant, MemberRequest, PreStop, ShowCertificate, WriteHistory
-from raftctl.controller.coordination.operations import OperationResult, refused
+from raftctl.controller.coordination.operations import OperationResult, refused, rejected
+from raftctl.controller.coordination.settings import SettingsChanger
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import may_be_granted
+from raftctl.planner.outlook import outlook
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
@@ -34,6 +38,7 @@ logger = logging.getLogger(__name__)
 
 ROUND_SECONDS_MAX: Final = 0.1  # longest pause between decisions; news and log entries end the pause at once
 CALM_SECONDS_MAX: Final = 0.5  # the longest pause in a healthy cluster
+OUTLOOK_SECONDS: Final = 0.25  # anybody may ask for metrics, so an answer is used again for this long
 READ_SECONDS: Final = 2.0
 RESHAPE_SECONDS: Final = 5.0
 RECORD_BYTES_MAX: Final = 4000
@@ -69,6 +74,8 @@ class Leader:
         self._current = False
         self._wake = log.watch()
         self.refusals: tuple[Refusal, ...] = ()
+        self._settings = SettingsChanger(log)
+        self._outlook: tuple[ClusterState, float, Outlook] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
 
     def lead(self, leads: bool) -> None:
@@ -89,6 +96,12 @@ class Leader:
     @property
     def settings(self) -> Settings:
         return self._log.state.settings
+
+    @property
+    def pace(self) -> Settings:
+        """The settings by which this controller sends. While the Raft timers change, these are the faster ones."""
+        timers = self._log.timers
+        return with_times(self.settings, timers.pace, timers.pace_heartbeat)
 
     def misses_primary(self) -> bool:
         """Whether the primary has not reported for two report intervals. Also works on a follower."""
@@ -129,12 +142,12 @@ class Leader:
         if self._log.state.phase is not Phase.STEADY or report.unanswered_seconds >= self.settings.report_interval:
             return True
         deaf_seconds = self.settings.deaf_seconds
-        return news(before, deaf_seconds) != news(report, deaf_seconds)
+        return before.timers != report.timers or news(before, deaf_seconds) != news(report, deaf_seconds)
 
     def view(self) -> ClusterView:
         status = self._raft.status()
         now = self.attend()  # if this process was paused, detect that before members are judged silent
-        return self.book.view(
+        view = self.book.view(
             now=now,
             version_since=self._log.version_since,
             failover_since=self._log.failover_since,
@@ -142,6 +155,17 @@ class Leader:
             voters=status.voters,
             learners=status.learners,
         )
+        return msgspec.structs.replace(view, lease_timeout=self._log.timers.lease_timeout)
+
+    def outlook(self) -> Outlook | None:
+        """Return what the planner expects of the next faults, None if this node does not lead."""
+        if not self.is_current:
+            return None
+        state = self._log.state
+        if self._outlook is None or self._outlook[0] is not state or self._clock() >= self._outlook[1]:
+            found = outlook(state, self.view())
+            self._outlook = state, self._clock() + OUTLOOK_SECONDS, found
+        return self._outlook[2]
 
     async def run(self) -> None:
         while True:
@@ -176,6 +200,8 @@ class Leader:
                 await self._propose(command)
             if verdict.successors:
                 self._raft.hand_over(verdict.successors)
+            elif not command:
+                await self._settings.advance(self.view())
         except (NotLeader, ProposalLost, TimeoutError) as error:
             # The next round decides again, here or on another leader.
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
@@ -216,6 +242,8 @@ class Leader:
     async def serve(self, member: str, request: MemberRequest) -> OperationResult:
         """Carry out a request that `member` makes for itself. Raises the same errors as `carry_out`."""
         match request:
+            case WriteHistory(record) if record.kind == Event.CHANGE_TIMERS:  # only the operator changes settings
+                return rejected(Rejection.INVALID_SETTINGS)
             case WriteHistory(record):
                 return await self.commit(_signed(record, member))
             case ShowCertificate(certificate):
@@ -239,11 +267,12 @@ class Leader:
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` directly to the Raft log. Raises NotLeader, ProposalLost, TimeoutError."""
         await self._catch_up()
+        if isinstance(command, ChangeSettings):
+            return await self._settings.change(command, self.view(), me=self._raft.config.node_id)
         outcome = await self._log.propose(command)
         self._wake.set()
         if outcome.rejection is not None:
-            reason = outcome.rejection.value
-            return OperationResult(applied=False, reason=reason, text=f"the cluster rejected the change: {reason}")
+            return rejected(outcome.rejection)
         return OperationResult(applied=True, index=self._log.applied_index)
 
     async def _catch_up(self) -> None:

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.rejection import Rejection
 from raftctl.planner.refusal import Refusal
 
 NOT_LEADER: Final = "not-leader"  # nothing was done: another controller is the leader
@@ -30,6 +31,11 @@ class OperationResult(msgspec.Struct, frozen=True):
 def refused(refusals: list[Refusal]) -> OperationResult:
     text = "; ".join(refusal.text for refusal in refusals)
     return OperationResult(applied=False, reason=refusals[0].reason.value, text=text, hint=refusals[0].hint)
+
+
+def rejected(rejection: Rejection) -> OperationResult:
+    reason = rejection.value
+    return OperationResult(applied=False, reason=reason, text=f"the cluster rejected the change: {reason}")
 
 
 def no_quorum(text: str) -> OperationResult:

@@ -54,7 +54,7 @@ class Reporter:
 
     async def run(self) -> None:
         while True:
-            await wait_for(self._due, self.leader.settings.report_interval)
+            await wait_for(self._due, self.leader.pace.report_interval)
             self._due.clear()
             self._send(self.leader.attend())
             self.raft.heartbeat()  # send it together with the report, so that each peer wakes up only once
@@ -87,7 +87,7 @@ class Reporter:
         self._server_uuid = uuid  # the primary needs it to tell this replica from an outsider
         is_for_all = not leader or self.leader.concerns_all(report) or uuid != before
         is_for_all |= bool(report.fenced_epoch and report.harmless)  # the others need these before they follow it
-        pause = min(1.0, self.leader.settings.silence_deadline / 2)
+        pause = min(1.0, self.leader.pace.silence_deadline / 2)
         if not is_for_all and now - self._all_told_at < pause:
             return self._others & {leader}
         self._all_told_at = now
@@ -117,5 +117,6 @@ class Reporter:
     def granted(self, grant: messages.LeaseGrant) -> None:
         """Start or extend this member's lease when a grant arrives from the leader."""
         is_new = self.lease.remaining(grant.epoch, self.clock()) <= 0
-        self.lease.granted(seq=grant.seq, epoch=grant.epoch, ttl=grant.ttl)
+        # The leader may not have applied a shorter election timeout yet.
+        self.lease.granted(seq=grant.seq, epoch=grant.epoch, ttl=min(grant.ttl, self.leader.settings.lease_ttl))
         self.extended(is_new)

@@ -81,6 +81,8 @@ class Watch:
         self.pid, self.writable, self._leaving = renewal.pid, renewal.writable, renewal.leaving
         self._heard = max(self._heard, sent)
         if renewal.ttl:
+            if renewal.ttl < self.ttl:  # the election timeout was lowered
+                self._until = min(self._until, sent + renewal.ttl)
             self.ttl = renewal.ttl
         if renewal.ttl and renewal.seconds > 0:
             self._until = max(self._until, sent + min(renewal.seconds, renewal.ttl))

@@ -261,7 +261,9 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     - The duration of that lease.
     - One more lease duration. If the previous primary's controller restarts, writes can continue that long.
     The sum is multiplied by 1.25, because clocks may run at different speeds."""
-    settings = state.settings
+    # A lease from before `raft.election_timeout` was lowered may still run.
+    timeout = max(state.settings.election_timeout, view.lease_timeout)
+    settings = msgspec.structs.replace(state.settings, election_timeout=timeout)
     down = view.report(state, state.previous_primary)
     if down and down.epoch == state.epoch and down.mysql and down.mysql.state is MySQLState.DOWN:
         return True  # its controller knows the new epoch and will not enable writes again
