@@ -22,12 +22,14 @@ from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.client.cluster import Cluster
-    from raftctl.cluster.state import ClusterState
+    from raftctl.cluster.state import ClusterState, Settings
+    from raftctl.cluster.status_model import ClusterStatus
 
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
 
 DECISION_SECONDS = 10.0
 MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
+FIXED_TIMERS = "1.0.0"  # the only release that can share a cluster with this one, and cannot change the Raft timers
 UNCHANGED = "nothing to do: the cluster already uses these settings"
 
 Changes = Annotated[
@@ -83,9 +85,10 @@ def show(options: Options) -> None:
 def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes = False) -> None:
     """Change settings of the running cluster.
 
-    Possible settings: durability, durability_policy, failover.automatic, failover.cooldown. With `engine: group` also:
-    group.single_primary_mode, group.member_expel_timeout, group.unreachable_majority_timeout, group.exit_state_action,
-    group.consistency. The inventory file does not change: write the new values into it yourself.
+    Possible settings: durability, durability_policy, failover.automatic, failover.cooldown, raft.election_timeout,
+    raft.heartbeat_interval. With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
+    group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
+    write the new values into it yourself.
 
     Example: raftctl config set durability=all failover.cooldown=30s
     """
@@ -161,6 +164,7 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
     now = cluster.require_quorum(options.timeout)
     state = _state(cluster, options)
     settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, wanted(state))
+    _check_timers(now, state, settings)
     after = as_written(settings, state.engine)
     plan = _differences(as_written(state.settings, state.engine), after)
     question = f"Change these settings of {cluster.name}?"
@@ -171,6 +175,23 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
     value = {"changed": bool(plan), "settings": after}
     result(plan or [UNCHANGED], value, options.output)
+
+
+def _check_timers(now: ClusterStatus, state: ClusterState, wanted: Settings) -> None:
+    """Refuse new Raft timers before the question, and also in a dry run. Raises UsageError, RefusedError."""
+    from raftctl.cluster.timers import times_of, what_is_wrong
+
+    if times_of(wanted) == times_of(state.settings):
+        return
+    is_undo = state.settings_before is not None and times_of(wanted) == times_of(state.settings_before)
+    if not is_undo and (wrong := what_is_wrong(*times_of(wanted))):
+        hint = "the defaults are 1s and 300ms. A silent primary is replaced after about one election timeout"
+        raise UsageError(f"raft.{wrong}", hint=hint)
+    if old := [
+        row.name for row in now.members if row.raftctl_version == FIXED_TIMERS
+    ]:  # as the leader, it cannot say why
+        text = f"raftctl {FIXED_TIMERS} on {', '.join(old)} cannot change the Raft timers"
+        raise RefusedError(text, reason="needs-upgrade", hint="upgrade it with `raftctl bootstrap`")
 
 
 def _state(cluster: Cluster, options: Options) -> ClusterState:

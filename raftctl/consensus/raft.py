@@ -11,9 +11,12 @@ The algorithm follows figure 2 of the Raft paper (Ongaro, Ousterhout 2014), and 
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable, Sequence
 from typing import Any
+
+import msgspec
 
 from raftctl.consensus import election, follower, membership_change, reads, replication
 from raftctl.consensus.log import RaftLog
@@ -172,6 +175,19 @@ class Raft:
         if leadership is not None and now >= leadership.heartbeat_deadline - state.config.heartbeat_interval / 2:
             leadership.heartbeat_deadline = now
             self.tick(now)
+
+    def retime(self, election_timeout: float, heartbeat_interval: float, now: float) -> None:
+        """Use other timers from now on. A follower's election timeout begins anew."""
+        state = self._state
+        state.advance(now)
+        state.config = msgspec.structs.replace(
+            state.config, election_timeout=election_timeout, heartbeat_interval=heartbeat_interval
+        )
+        if state.leadership is None:
+            state.restart_election_timer()
+        else:
+            state.leadership.round_wanted = True
+            state.leadership.quorum_deadline = -math.inf  # the old value may be too late
 
     def propose(self, data: bytes, now: float) -> int:
         """Append a command to the log and return its index. It is not committed yet.

@@ -243,7 +243,7 @@ class Ready(msgspec.Struct, frozen=True):
 
 
 class Config(msgspec.Struct, frozen=True):
-    """Static settings of one node. Times are in seconds.
+    """The settings of one node. Times are in seconds.
 
     The election timeout is random: 1 to 1.2 times `election_timeout` (Raft paper section 5.2).
 

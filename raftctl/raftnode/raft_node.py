@@ -139,6 +139,7 @@ class RaftNode:
         self._running = False
         self._applied_index = 0
         self._compacting = False
+        self._snapshot_wanted = False
         self._compacted_bytes = 0  # size of the log after the last compaction
         self._seen: tuple[Role, int, str] = (Role.FOLLOWER, 0, "")
         self._drain_handle: asyncio.Handle | None = None
@@ -253,6 +254,21 @@ class RaftNode:
             self._input(self._raft.heartbeat, self.clock())
             self._disarm_timer()  # `_drain` sets the timer again for the next heartbeat
             self._drain()
+
+    def retime(self, election_timeout: float, heartbeat_interval: float) -> None:
+        """Use other timers from now on. `apply` and `load_snapshot` may call this."""
+        if (election_timeout, heartbeat_interval) == (self.config.election_timeout, self.config.heartbeat_interval):
+            return
+        self.config = msgspec.structs.replace(
+            self.config, election_timeout=election_timeout, heartbeat_interval=heartbeat_interval
+        )
+        if self._running:
+            self._input(self._raft.retime, election_timeout, heartbeat_interval, self.clock())
+            self._schedule_drain()
+
+    def snapshot_soon(self) -> None:
+        """Save the state after the entries that are being applied, so that a restart has it before any election."""
+        self._snapshot_wanted = True
 
     def set_peers(self, peers: Mapping[str, Address], uids: Mapping[str, str] | None = None) -> None:
         """Connect to exactly these nodes. `uids` maps their names to the unique ids of their hosts."""
@@ -408,8 +424,8 @@ class RaftNode:
             self._restore(ready.restore)
         for entry in ready.committed:
             self._apply_entry(entry)
-        if ready.committed:
-            self._compact_if_large()
+        if ready.committed or self._snapshot_wanted:
+            self._compact_if_due()
         for read in ready.reads:
             self._reads.core_answered(read)
         for event in ready.events:
@@ -443,14 +459,17 @@ class RaftNode:
     def _restore(self, snapshot: Snapshot) -> None:
         assert self.load_snapshot is not None, "this state machine cannot load snapshots"
         self.load_snapshot(snapshot.data)
+        self._snapshot_wanted = False
         self._applied_index = snapshot.index
         self._proposals.restored(snapshot.index)
         self._reads.applied(snapshot.index)
 
-    def _compact_if_large(self) -> None:
+    def _compact_if_due(self) -> None:
         grown = self._writer.log_bytes - self._compacted_bytes
-        if self.take_snapshot is None or self._compacting or grown < self.compact_after_bytes:
+        is_due = self._snapshot_wanted or grown >= self.compact_after_bytes
+        if self.take_snapshot is None or self._compacting or not is_due:
             return
+        self._snapshot_wanted = False
         data = self.take_snapshot()
         if len(data) > MAX_SNAPSHOT_BYTES:
             # Other members could not receive it. So the log keeps growing, which only makes restarts slower.

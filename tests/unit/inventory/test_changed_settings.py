@@ -45,6 +45,14 @@ def test_settings_that_are_not_named_keep_their_running_value(inventory: Path) -
     assert (after.failover_cooldown, after.election_timeout) == (30.0, 0.5)
 
 
+@pytest.mark.parametrize(("heartbeat", "after"), [(0.3, 0.09), (0.05, 0.05)])
+def test_only_a_default_heartbeat_follows_the_election_timeout(inventory: Path, heartbeat: float, after: float) -> None:
+    found = changed_settings(
+        inventory, "orders", Settings(heartbeat_interval=heartbeat), {"raft.election_timeout": "300ms"}
+    )
+    assert (found.election_timeout, found.heartbeat_interval) == pytest.approx((0.3, after))
+
+
 def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
     written = as_written(RUNNING)
     assert written == {
@@ -52,6 +60,8 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "durability_policy": "strict",
         "failover.automatic": True,
         "failover.cooldown": "30s",
+        "raft.election_timeout": "500ms",
+        "raft.heartbeat_interval": "300ms",
     }
     assert changed_settings(inventory, "orders", Settings(election_timeout=0.5), written) == RUNNING
 
@@ -92,7 +102,8 @@ def test_a_refused_setting_names_the_command_that_does_it_safely(
         ({"durability_policy": "lax"}, "must be strict or available"),
         ({"failover__cooldown": "soon"}, "orders -> raftctl -> failover -> cooldown"),
         ({"failover__automatic": "perhaps"}, "orders -> raftctl -> failover -> automatic"),
-        ({"raft__election_timeout": "1s"}, "is not a setting that can change while the cluster runs"),
+        ({"raft__log_batch_size": 5}, "is not a setting that can change while the cluster runs"),
+        ({"raft__election_timeout": "200ms"}, "must be below election_timeout"),
         ({"durabilty": "all"}, "is not a setting that can change while the cluster runs"),
     ],
 )

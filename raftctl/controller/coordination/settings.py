@@ -1,0 +1,58 @@
+"""Change the cluster's settings as the leader, the Raft timers included (`cluster/timers.py`)."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from raftctl.cluster.commands import ChangeSettings
+from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.timers import times_of, with_times
+from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.operations import OperationResult, refused, rejected
+from raftctl.planner.timers import begin_change, next_step, refuse_change
+from raftctl.planner.view import ClusterView
+
+
+class SettingsChanger:
+    """Makes one change at a time. Call it only on a leader whose state is current.
+
+    Its methods raise NotLeader, ProposalLost and TimeoutError."""
+
+    def __init__(self, log: ClusterLog) -> None:
+        self._log = log
+        self._lock = asyncio.Lock()
+
+    async def change(self, command: ChangeSettings, view: ClusterView, *, me: str) -> OperationResult:
+        """Carry out an operator's command. `apply` gets the other settings first, because it may reject them."""
+        async with self._lock:
+            log, wanted = self._log, command.settings
+            if command.replaces != log.state.settings_number:
+                return rejected(Rejection.STALE)
+            retimes = times_of(wanted) != log.timers.wanted
+            if retimes and (refusals := refuse_change(log.state, view, wanted, first=log.stored.settings)):
+                return refused(refusals)
+            others = with_times(wanted, *times_of(log.stored.settings))
+            alone = retimes and others == log.stored.settings
+            if not alone:
+                stored = msgspec.structs.replace(command, replaces=log.stored.settings_number, settings=others)
+                if rejection := (await log.propose(stored)).rejection:
+                    return rejected(rejection)
+            if retimes:
+                timers, why = begin_change(log.timers, wanted, stored_number=log.stored.settings_number, alone=alone)
+                outcome = await log.propose(timers.record(log.state, member=me, why=why, by=command.by))
+                if log.timers != timers:  # a record whose proposal had timed out came first
+                    return rejected(outcome.rejection or Rejection.STALE)
+            return OperationResult(applied=True, index=log.applied_index)
+
+    async def advance(self, view: ClusterView) -> None:
+        """Write the next step of a change of the timers, if one is due."""
+        log = self._log
+        if log.timers_entry is None or self._lock.locked():
+            return
+        if step := next_step(log.stored, view, log.timers, log.timers_entry, state=log.state):
+            timers, why = step
+            member = log.state.primary or log.state.previous_primary
+            async with self._lock:
+                await log.propose(timers.record(log.state, member=member, why=why))
