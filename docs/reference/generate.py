@@ -11,6 +11,7 @@ import click
 import typer
 
 from raftctl.cli.main import app
+from raftctl.cluster.facts import Outlook
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
 from raftctl.cluster.state import Engine
@@ -197,6 +198,7 @@ def metrics_page() -> str:
         primary="db1",
         replicas=2,
         group=GroupView(""),
+        outlook=Outlook(),
     )
     rows = []
     for line in metrics.render(sample).decode().splitlines():

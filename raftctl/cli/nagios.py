@@ -106,6 +106,7 @@ _CODES: dict[Topic, set[IssueCode]] = {
         IssueCode.NOT_ACKNOWLEDGING,
         IssueCode.ERRANT_TRANSACTIONS,
         IssueCode.MYSQLD_CERTIFICATE,
+        IssueCode.SINGLE_POINT_OF_FAILURE,
     },
     Topic.LAG: set(),
     Topic.CONTROLLERS: {

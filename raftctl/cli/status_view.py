@@ -14,7 +14,7 @@ from raftctl.cli.render import Cell, Column, table
 from raftctl.cluster.advice import advice
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Engine
-from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode, MemberRow, MySQLRow
+from raftctl.cluster.status_model import MULTI_PRIMARY, ClusterStatus, Health, Issue, IssueCode, MemberRow, MySQLRow
 
 _COLUMNS = (
     Column("MEMBER"),
@@ -93,7 +93,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
     for issue in status.issues:
         style = "red" if issue.code.critical else "yellow"
         issues.append(Text(f"{issue.member or status.cluster}: {issue.text} ({issue.code})", style))
-        if what := advice(issue, status.quorum):
+        if what := advice(issue, status):
             step = Table.grid(padding=(0, 1, 0, 0))
             step.add_row("  ->", what)
             issues.append(step)
@@ -177,6 +177,7 @@ def summary_text(status: ClusterStatus) -> str:
     parts = [
         f"quorum {_quorum(status)}",
         f"primary {status.primary or 'none'}",
+        *([f"{status.group_mode} mode"] if status.group_mode == MULTI_PRIMARY else []),
         f"can take {count(status.failures_tolerated, 'failure')}",
         "transactions at risk: unknown"
         if risk.transactions is None
@@ -186,6 +187,8 @@ def summary_text(status: ClusterStatus) -> str:
         parts.append(f"{count(risk.waiting_commits, 'commit')} waiting")
     if status.pause is not None:
         parts.append("automatic failover paused")
+    elif status.failover_automatic is False:
+        parts.append("automatic failover off")
     return ", ".join(parts)
 
 
@@ -235,6 +238,8 @@ def _state(row: MemberRow, status: ClusterStatus) -> Cell:
     if row.mysql is None or row.mysql.state is None:
         return _ABSENT
     state = MySQLState(row.mysql.state)
+    if state is MySQLState.REPLICA and row.mysql.writable and row.mysql.group and row.mysql.group.role == "primary":
+        state = MySQLState.PRIMARY  # in multi-primary mode; the JSON calls only one member so
     return Cell(state, _STATE_STYLE.get(state, ""))
 
 

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftctl.cluster.status_model import Issue, IssueCode, Quorum
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
 
 _LOGS: Final = "see `raftctl logs {member}`"
 
 # "{member}" stands for the member's name. The advice is "" if the issue's own text says what to do.
 ADVICE: Final = {
     IssueCode.MEMBER_UNREACHABLE: "if the controller does not answer at all, check that its host is up and "
-    f"raftctl-controller.service runs there; {_LOGS}",
+    f"raftctl-controller.service runs there; {_LOGS}. If it is lost for good, run `raftctl member remove {{member}}`",
     IssueCode.NO_QUORUM: "start the missing hosts or their controllers. If they are permanently lost, see "
     "`raftctl force-members --help`",
     IssueCode.QUORUM_UNKNOWN: "",
@@ -57,11 +58,60 @@ ADVICE: Final = {
     IssueCode.OUTSIDER_ACKNOWLEDGES: "on that server, turn rpl_semi_sync_replica_enabled off, also in its option "
     "file, and restart its I/O thread",
     IssueCode.PAUSED: "run `raftctl resume` when the work is done",
+    IssueCode.SINGLE_POINT_OF_FAILURE: "repair the members that this line names. `raftctl explain {member}` shows "
+    "the steps",
 }
 
+# What to do instead of waiting, if nothing makes progress.
+AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
+WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
+FAILING: Final = (
+    "this does not end by waiting: remove the cause of the error. `raftctl member rejoin {member}` tries again, "
+    "`raftctl member rebuild {member}` replaces its data"
+)
+FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
+IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"
+HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
 
-def advice(issue: Issue, quorum: Quorum) -> str:
+_OF_THE_PRIMARY: Final = frozenset({IssueCode.NO_PRIMARY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.CHANGE_UNDER_WAY})
+_CATCHING_UP: Final = frozenset({IssueCode.JOINING, IssueCode.NOT_IN_SYNC_SET})
+# A member does not return by itself while it has one of these issues.
+_HINDERING: Final = frozenset(
+    {IssueCode.ERRANT_TRANSACTIONS, IssueCode.DISK_FULL, IssueCode.DISK_STALLED, IssueCode.NO_LEADER_CONTACT}
+)
+
+
+def advice(issue: Issue, status: ClusterStatus) -> str:
     """Return what to do about the issue, or "" if `issue.text` has the advice already."""
+    quorum, usual = status.quorum, ADVICE.get(issue.code, "")
     if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
-    return ADVICE.get(issue.code, "").format(member=issue.member or "")
+    is_patient = usual.startswith("wait") or issue.code in _CATCHING_UP
+    return ((is_patient and _without_progress(issue, status)) or usual).format(member=issue.member or "")
+
+
+def _without_progress(issue: Issue, status: ClusterStatus) -> str | None:
+    """Return what to do if waiting would not help, None if it may."""
+    row = next((row for row in status.members if row.name == issue.member), None)
+    if row is not None and row.raft.state is None and not status.unasked and issue.code is not IssueCode.LEAVING:
+        return AWAY
+    if status.quorum.reachable < status.quorum.required and not status.unasked:
+        return WITHOUT_QUORUM
+    if issue.code in _OF_THE_PRIMARY or issue.code is IssueCode.LEAVING:
+        return HELD if any(other.code is IssueCode.HELD_BACK for other in status.issues) else None
+    if row is None or row.mysql is None or issue.code is IssueCode.NOT_A_VOTER:
+        return None
+    if hindrances := [other.code for other in status.issues if other.member == row.name and other.code in _HINDERING]:
+        return f"it cannot return before you have solved: {', '.join(hindrances)}"
+    if row.mysql.state == MySQLState.DOWN:
+        return f"start its mysqld. If it does not start, {_LOGS}"
+    if row.mysql.error:
+        return FAILING_PRIMARY if row.name == status.primary else FAILING
+    return IDLE if issue.code in _CATCHING_UP and not _receives(row, status) else None
+
+
+def _receives(row: MemberRow, status: ClusterStatus) -> bool:
+    """Whether the member gets data now. A new primary applies what it has received."""
+    mysql = row.mysql
+    is_fed = mysql is not None and (mysql.replicating_from is not None or mysql.state == MySQLState.REBUILDING)
+    return is_fed or row.name == status.primary

@@ -146,7 +146,8 @@ def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue
         yield Issue(IssueCode.NOT_A_MEMBER, row.name, "in the inventory, but not in the cluster")
         return
     if row.vote not in (None, "voter"):
-        yield Issue(IssueCode.NOT_A_VOTER, row.name, "does not vote yet: it must first catch up with the Raft log")
+        why = "yet: it must first catch up with the Raft log" if row.raft.state else "while its controller is away"
+        yield Issue(IssueCode.NOT_A_VOTER, row.name, f"does not vote {why}")
     if state and state.leaving == row.name:
         yield Issue(IssueCode.LEAVING, row.name, "is being removed")
     if row.certificate_days_left is not None and row.certificate_days_left < CERTIFICATE_WARNING_DAYS:
@@ -169,7 +170,9 @@ def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue
         return
     if mysql.state in _BY_STATE:
         code, text = _BY_STATE[MySQLState(mysql.state)]
-        why = row.note or mysql.error  # the controller's note includes the error from MySQL
+        error = mysql.error or ""
+        is_told = error.rpartition(": ")[2] in (row.note or "")  # the controller's note often includes the error
+        why = "; ".join(filter(None, [row.note, "" if is_told else error]))
         yield Issue(code, row.name, f"{text}: {why}" if why else text)
     if mysql.disk_full:
         yield Issue(IssueCode.DISK_FULL, row.name, f"no space left in {mysql.disk_full}: mysqld waits for free space")

@@ -7,18 +7,19 @@ A member's fields come from its own answer, and are None if the member did not a
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState
-from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState, Outlook
+from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.issues import NOT_ASKED, find_issues
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.outsiders import find_outsiders, outsider_issues
-from raftctl.cluster.state import ClusterState, Member, MemberRole
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.cluster.status_model import (
+    MULTI_PRIMARY,
+    SINGLE_PRIMARY,
     AtRisk,
     ClusterStatus,
     Durability,
@@ -44,6 +45,8 @@ class DirectAnswer(msgspec.Struct, frozen=True):
 
 
 Answer = MemberFacts | DirectAnswer | str  # str: one line that says why nothing answered
+# `planner.outlook.outlook_of_answers`, which this package must not import
+Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], Outlook]
 
 # In these states the last observation is no longer valid.
 _UNSEEN = frozenset({MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UNKNOWN})
@@ -81,6 +84,7 @@ def build_status(
     *,
     members: Mapping[str, Member],
     answers: Mapping[str, Answer],
+    foresee: Foresee,
     now_via: Mapping[str, str] | None = None,
     cluster: str = "",
 ) -> ClusterStatus:
@@ -88,6 +92,7 @@ def build_status(
 
     `members`: the members known to the caller, from its inventory or its own state.
     `answers`: each member's answer, or an error in one line.
+    `foresee`: asks the planner about the next faults. It is not called if the leader's answer says that all is well.
     `now_via`: how each member was reached, if not through the API.
     `cluster`: the name to show if no member reports one.
     """
@@ -97,6 +102,8 @@ def build_status(
     found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
     outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
     issues = _two_branches(evidence) + found + outsider_issues(state, outsiders) + _held_back(evidence)
+    outlook = _outlook(evidence, foresee, is_calm=not issues)
+    issues += _single_points(outlook, issues)
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -113,10 +120,12 @@ def build_status(
         issues=issues,
         members=rows,
         pause=_pause(state),
-        failures_tolerated=failures_tolerated(state, rows, evidence.quorum),
-        at_risk=_at_risk(evidence),
+        failures_tolerated=outlook.failures_tolerated,
+        at_risk=_at_risk(evidence, outlook),
         cluster_version=state.cluster_version if state else None,
         outsiders=outsiders,
+        failover_automatic=state.settings.failover_automatic if state else None,
+        group_mode=_group_mode(evidence),
     )
 
 
@@ -297,6 +306,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         connections=seen.connections,
         connections_max=seen.connections_max or None,
         restart_pending=seen.restart_pending,
+        error=row.error or _group_error(seen),
     )
     primary = evidence.state.primary if evidence.state else ""
     if seen.group is not None and seen.group.members:
@@ -362,6 +372,11 @@ def _name_of(evidence: Evidence, address: str, server_uuid: str) -> str:
     return address
 
 
+def _group_error(seen: MySQLObservation) -> str | None:
+    codes = seen.group.applier_errors if seen.group is not None and seen.group.state is not GroupState.ONLINE else ()
+    return f"the group's applier has stopped with MySQL error {', '.join(map(str, codes))}" if codes else None
+
+
 def _channel_error(seen: MySQLObservation) -> str | None:
     channel = seen.channel
     if channel is None:
@@ -413,46 +428,51 @@ def _pause(state: ClusterState | None) -> PauseInfo | None:
     return PauseInfo(reason=state.paused.reason, by=state.paused.by, at_ms=state.paused.at_ms)
 
 
-def failures_tolerated(state: ClusterState | None, rows: tuple[MemberRow, ...], quorum: Quorum) -> int:
-    """Return how many more members can fail without stopping writes forever.
+def _outlook(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:
+    """Return what the planner expects of the next faults.
 
-    Any member may fail, including the primary. Enough members must remain for three things:
-    - A majority of the voters.
-    - The acknowledgements that each commit needs, if the durability policy is `strict`.
-    - A safe failover (rule R3)."""
-    if state is None or not quorum.ok:
-        return 0
-    primary = next((row.mysql for row in rows if row.name == state.primary), None)
-    if primary is None or not primary.writable:
-        return 0
-    k = state.required_acks
-    working = sum(
-        1
-        for row in rows
-        if row.in_sync_set and row.name != state.primary and row.mysql is not None and _works(row.mysql, k)
+    The leader's answer has that already, but it may be a moment old. So it counts only if all is well."""
+    state, leader = evidence.state, evidence.facts.get(evidence.leader or "")
+    if state is None or evidence.newest is None or state.primary not in evidence.facts:
+        return Outlook()
+    told = leader.outlook if leader is not None and leader.state.version == state.version else None
+    if is_calm and told is not None and told.failures_tolerated and told.transactions_at_risk == 0:
+        return told
+    # The leader can use only members that it hears. Without a leader, it remains open who will hear whom.
+    heard = _heard(evidence) if evidence.quorum.ok else evidence.facts.keys()
+    usable = {n: f for n, f in evidence.facts.items() if n in heard and _line(f.state) == _line(state)}
+    found = foresee(state, usable, evidence.newest.raft.voters)
+    if not evidence.quorum.ok:
+        return Outlook(transactions_at_risk=found.transactions_at_risk)
+    if any(name in heard and name not in usable for name in state.members):
+        # The leader hears a member that gave no answer here. Promise nothing for it, but do not call it lost.
+        return msgspec.structs.replace(found, single_points=told.single_points if told else {})
+    return found
+
+
+def _single_points(outlook: Outlook, others: tuple[Issue, ...]) -> tuple[Issue, ...]:
+    if any(issue.code.critical for issue in others):
+        return ()  # the present trouble comes first
+    return tuple(
+        Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
+        for name, cause in outlook.single_points.items()
     )
-    needed = 0 if state.settings.durability_policy == "available" else k
-    return max(0, min(quorum.reachable - quorum.required, working - needed, working + 1 - state.fence_quorum()))
 
 
-def _works(replica: MySQLRow, required_acks: int) -> bool:
-    replicating = replica.state == MySQLState.REPLICA and replica.replicating_from is not None
-    return replicating and (required_acks == 0 or replica.semi_sync is not False)
-
-
-def _at_risk(evidence: Evidence) -> AtRisk:
-    state = evidence.state
-    primary = evidence.observation(state.primary) if state else None
-    if state is None or primary is None:
+def _at_risk(evidence: Evidence, outlook: Outlook) -> AtRisk:
+    primary = evidence.observation(evidence.state.primary) if evidence.state else None
+    if primary is None:
         return AtRisk()
-    waiting = primary.semi_sync.wait_sessions
-    by_group = primary.group is not None and primary.group.has_majority
-    in_force = by_group or (primary.semi_sync.source_enabled and primary.semi_sync.source_status)
-    if state.required_acks and in_force:
-        return AtRisk(transactions=0, waiting_commits=waiting)
-    elsewhere = GTIDSet()
-    for name in state.sync_set:
-        other = evidence.observation(name)
-        if name != state.primary and other is not None:
-            elsewhere |= other.holds
-    return AtRisk(transactions=(primary.gtid_executed - elsewhere).count(), waiting_commits=waiting)
+    return AtRisk(transactions=outlook.transactions_at_risk, waiting_commits=primary.semi_sync.wait_sessions)
+
+
+def _group_mode(evidence: Evidence) -> str | None:
+    """Return the mode in which the group runs. It may differ from the setting while the mode changes."""
+    state = evidence.state
+    if state is None or state.engine is not Engine.GROUP:
+        return None
+    is_single, primary = state.settings.group_single_primary_mode, evidence.observation(state.primary)
+    if primary is not None and primary.group is not None and primary.group.members:
+        mode = primary.group.settings.get("single_primary_mode", "ON" if is_single else "OFF")
+        is_single = mode == "ON" and not primary.group.has_several_primaries
+    return SINGLE_PRIMARY if is_single else MULTI_PRIMARY

@@ -9,6 +9,8 @@ import enum
 
 import msgspec
 
+SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
+
 
 class Health(enum.StrEnum):
     """The cluster's overall state.
@@ -59,6 +61,7 @@ class IssueCode(enum.StrEnum):
     DURABILITY_LOWERED = "durability-lowered"
     PAUSED = "paused"
     OUTSIDER_ACKNOWLEDGES = "outsider-acknowledges"
+    SINGLE_POINT_OF_FAILURE = "single-point-of-failure"
 
     @property
     def critical(self) -> bool:
@@ -206,7 +209,7 @@ class PauseInfo(msgspec.Struct, frozen=True):
 class AtRisk(msgspec.Struct, frozen=True):
     """Writes that are at risk if the primary is lost.
 
-    `transactions`: how many committed transactions may be missing on every replica that can acknowledge writes.
+    `transactions`: how many committed transactions no member has that could take over from the primary.
     `waiting_commits`: how many sessions still wait for a replica to acknowledge their commit."""
 
     transactions: int | None = None
@@ -232,7 +235,8 @@ class Outsider(msgspec.Struct, frozen=True):
 class ClusterStatus(msgspec.Struct, frozen=True):
     """The status of the whole cluster.
 
-    `failures_tolerated`: how many more members can fail, in the worst case, without stopping writes forever."""
+    `failures_tolerated`: how many more members can fail, in the worst case, while writes go on or resume by themselves.
+    `group_mode`: single-primary or multi-primary; None with semi-sync."""
 
     cluster: str
     engine: str | None
@@ -253,6 +257,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     at_risk: AtRisk = AtRisk()
     cluster_version: int | None = None  # rises once all members run a raftctl that knows a higher one
     outsiders: tuple[Outsider, ...] = ()
+    failover_automatic: bool | None = None  # the setting `failover.automatic`
+    group_mode: str | None = None
 
     @property
     def unasked(self) -> str:

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from typing import Final
+
 import msgspec
 
+from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal, not_now
-from raftctl.planner.view import ClusterView
+from raftctl.planner.view import ClusterView, receives
+
+BEHIND_SECONDS: Final = 30.0  # waiting for a member with more lag counts as a stop of writes
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -24,7 +31,8 @@ class Explanation(msgspec.Struct, frozen=True):
     """What would happen if `member` were lost.
 
     `outcome`: the events in order, one line each. `serving`: whether the cluster would accept writes afterwards.
-    `promoted`: the new primary, "" if there is none. `refusals`: why no failover is possible."""
+    `promoted`: the new primary, "" if there is none. `refusals`: why no failover is possible.
+    `cause`: why writes would stop, "" if they would not."""
 
     member: str
     role: str
@@ -33,6 +41,7 @@ class Explanation(msgspec.Struct, frozen=True):
     promoted: str = ""
     refusals: tuple[Refusal, ...] = ()
     candidates: tuple[Candidate, ...] = ()
+    cause: str = ""
 
 
 def candidate(name: str, refusal: Refusal | None) -> Candidate:
@@ -49,8 +58,58 @@ def cannot_explain(state: ClusterState, member: str) -> Refusal | None:
     return None
 
 
-def votes_without(state: ClusterState, view: ClusterView, member: str) -> tuple[int, int, int]:
-    """Return three counts: all voters, reachable voters other than `member`, and votes needed."""
+def role_of(state: ClusterState, member: str) -> str:
+    return "primary" if member == state.primary else state.members[member].role.value
+
+
+def votes_without(state: ClusterState, view: ClusterView, lost: Collection[str]) -> tuple[int, int, int]:
+    """Return three counts: all voters, reachable voters that are not `lost`, and votes needed."""
     voters = view.voters or tuple(state.members)
-    left = [m for m in voters if m != member and view.report(state, m) is not None]
+    left = [m for m in voters if m not in lost and view.report(state, m) is not None]
     return len(voters), len(left), len(voters) // 2 + 1
+
+
+def missing_voters(state: ClusterState, view: ClusterView, lost: Collection[str]) -> str:
+    """Name the voters that are silent already, as the end of a sentence. "" if there are none."""
+    silent = [m for m in view.voters or state.members if m not in lost and view.report(state, m) is None]
+    return f" (no report from {', '.join(silent)})" if silent else ""
+
+
+def acknowledges(state: ClusterState, report: MemberReport | None) -> bool:
+    """Whether a commit of the primary can count on this member now."""
+    seen = report.observation if report else None
+    if report is None or report.mysql is None or seen is None or not receives(state, report):
+        return False
+    if report.member in state.locked or report.mysql.disk_full or report.needs_rebuild:
+        return False
+    if seen.group is not None and seen.group.members:
+        return report.mysql.state is MySQLState.REPLICA
+    return seen.semi_sync.replica_status or not state.source_acks
+
+
+def is_applying(report: MemberReport) -> bool:
+    """Whether the member's applier runs, however slowly."""
+    seen = report.observation
+    if seen is not None and seen.group is not None and seen.group.members:
+        return seen.group.state is GroupState.ONLINE or not seen.group.applier_errors
+    return bool(seen and seen.channel and seen.channel.applier_running and not seen.channel.applier_error_code)
+
+
+def why_not_ready(report: MemberReport) -> Refusal | None:
+    """Return why writes would wait long for this member after a change of primary, None if they would not.
+
+    A new primary, and each replica that follows it, first applies all that it has received (rules R4, R5)."""
+    name, seen = report.member, report.observation
+    if report.mysql is None or seen is None:
+        return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {name} is not observed", name)
+    if report.mysql.disk_full:
+        return Refusal(Reason.MYSQLD_DOWN, f"{name} has no space left in {report.mysql.disk_full}", name)
+    if report.needs_rebuild:
+        return Refusal(Reason.NOT_REPLICATING, f"{name} must be rebuilt: {report.needs_rebuild}", name)
+    if not is_applying(report) and (backlog := (seen.holds - seen.gtid_executed).count()):
+        error = f": {seen.channel.applier_error}" if seen.channel and seen.channel.applier_error else ""
+        text = f"the applier of {name} is stopped with {backlog} transactions left{error}"
+        return Refusal(Reason.APPLIER_STOPPED, text, name)
+    if (lag := seen.apply_lag_seconds or 0.0) > BEHIND_SECONDS:
+        return Refusal(Reason.LAGGING, f"{name} is {lag:.0f} s behind, and must catch up first", name)
+    return None

@@ -5,6 +5,7 @@ answers["db3"] = with_mysql_state(answers["db3"], MySQLState.DOWN)"""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -14,9 +15,12 @@ from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
+from raftctl.cluster.status import build_status
+from raftctl.planner.outlook import outlook_of_answers
 from tests.support.planner_builders import a_channel, a_replica, a_semi_sync, a_source
 
 replace = msgspec.structs.replace
+status_of = partial(build_status, foresee=outlook_of_answers)
 
 UUIDS = {
     name: f"{number}" * 8 + "-0000-0000-0000-000000000000"

@@ -15,8 +15,8 @@ from raftctl.cluster.facts import CertificateFacts, MemberFacts, MySQLFacts, MyS
 from raftctl.cluster.issues import NOT_ASKED
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Pause, Phase, ServerCertificate
-from raftctl.cluster.status import Answer, DirectAnswer, build_status
-from raftctl.cluster.status_model import ClusterStatus, Health, IssueCode
+from raftctl.cluster.status import Answer, DirectAnswer
+from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode
 from tests.support.member_facts import (
     cluster_state,
     cut_off,
@@ -29,6 +29,7 @@ from tests.support.member_facts import (
     primary_mysqld,
     replace,
     replica_mysqld,
+    status_of,
     with_mysql,
     with_mysql_state,
     with_state,
@@ -39,11 +40,16 @@ REFUSED = "connection refused"
 
 def status(answers: Mapping[str, Answer], **more: object) -> ClusterStatus:
     members = {name: member(name) for name in answers}
-    return build_status(members=members, answers=answers, **more)  # type: ignore[arg-type]
+    return status_of(members=members, answers=answers, **more)  # type: ignore[arg-type]
 
 
 def codes(found: ClusterStatus) -> set[tuple[str | None, str]]:
-    return {(issue.member, issue.code.value) for issue in found.issues}
+    return {(issue.member, issue.code.value) for issue in causes(found)}
+
+
+def causes(found: ClusterStatus) -> list[Issue]:
+    """Return the issues without those that follow from them. test_status_outlook.py tests these."""
+    return [issue for issue in found.issues if issue.code is not IssueCode.SINGLE_POINT_OF_FAILURE]
 
 
 def row(found: ClusterStatus, name: str):
@@ -268,7 +274,7 @@ FULL = {"disk_full": "/var/lib/mysql"}
 )
 def test_what_is_wrong_with_a_member(answers: dict[str, MemberFacts], issues: str):
     found = status(answers)
-    assert f"{found.health}: {', '.join(f'{issue.member} {issue.code}' for issue in found.issues)}" == issues
+    assert f"{found.health}: {', '.join(f'{issue.member} {issue.code}' for issue in causes(found))}" == issues
 
 
 # --- replication ------------------------------------------------------------------------------------
@@ -468,7 +474,7 @@ def test_two_forced_memberships_of_one_number_are_critical():
 
 def test_members_are_the_logs_and_the_inventorys():
     """A member that only the log knows counts. One that only the inventory knows does not."""
-    found = build_status(members={"db1": member("db1"), "db9": member("db9")}, answers=dict(healthy()))
+    found = status_of(members={"db1": member("db1"), "db9": member("db9")}, answers=dict(healthy()))
     assert [row.name for row in found.members] == ["db1", "db2", "db3", "db9"]
     assert found.quorum.voters == 3
     assert ("db9", "not-a-member") in codes(found)

@@ -10,8 +10,7 @@ import pytest
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.status import build_status
-from tests.support.member_facts import cluster_state, cut_off, healthy, with_mysql_state
+from tests.support.member_facts import cluster_state, cut_off, healthy, status_of, with_mysql_state
 
 
 def writes_go_on(state: ClusterState, working: frozenset[str], lost: frozenset[str]) -> bool:
@@ -51,24 +50,24 @@ def test_agrees_with_brute_force(data: int, witnesses: int, policy: str):
             for name in names[data - broken :]:
                 answers[name] = with_mysql_state(answers[name], MySQLState.DOWN)
             working = frozenset(names[: data - broken])
-            found = build_status(members=state.members, answers=answers)
+            found = status_of(members=state.members, answers=answers)
             expected = brute_force(state, working)
             assert found.failures_tolerated == expected, (required_acks, broken)
 
 
 def test_three_data_members_take_one_failure():
     state = cluster_state()
-    assert build_status(members=state.members, answers=healthy(state=state)).failures_tolerated == 1
+    assert status_of(members=state.members, answers=healthy(state=state)).failures_tolerated == 1
 
 
 def test_five_data_members_take_two():
     state = cluster_state(data=("db1", "db2", "db3", "db4", "db5"), required_acks=2)
-    assert build_status(members=state.members, answers=healthy(state=state)).failures_tolerated == 2
+    assert status_of(members=state.members, answers=healthy(state=state)).failures_tolerated == 2
 
 
 def test_lost_voter_counts():
     state = cluster_state(data=("db1", "db2"), witnesses=("w1",), policy="available")
     answers = healthy(state=state)
-    assert build_status(members=state.members, answers=answers).failures_tolerated == 1
+    assert status_of(members=state.members, answers=answers).failures_tolerated == 1
     without_witness = cut_off(answers, "w1") | {"w1": "connection refused"}
-    assert build_status(members=state.members, answers=without_witness).failures_tolerated == 0
+    assert status_of(members=state.members, answers=without_witness).failures_tolerated == 0

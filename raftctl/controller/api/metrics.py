@@ -7,7 +7,7 @@ import math
 
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 
-from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.facts import MySQLState, Outlook
 from raftctl.cluster.group_view import GroupView
 from raftctl.controller.node import Node
 
@@ -31,6 +31,7 @@ class Sample:
     semi_sync: bool = False
     lag_seconds: float | None = None
     group: GroupView | None = None
+    outlook: Outlook | None = None  # on the leader
 
 
 def read(node: Node) -> Sample:
@@ -51,6 +52,7 @@ def read(node: Node) -> Sample:
         semi_sync=seen is not None and (seen.semi_sync.source_enabled or seen.semi_sync.replica_enabled),
         lag_seconds=0.0 if writable else seen.apply_lag_seconds if seen else None,
         group=seen.group if seen else None,
+        outlook=node.leader.outlook(),
     )
 
 
@@ -75,6 +77,20 @@ def render(sample: Sample) -> bytes:
     gauge("raftctl_replication_lag_seconds", "Lag of the applier; 0 on the primary, NaN if unknown", lag)
     gauge("raftctl_epoch", "Epoch: grows with every change of primary", sample.epoch)
     gauge("raftctl_writable", "1 if this mysqld is the writable primary", sample.writable)
+    if outlook := sample.outlook:
+        at_risk = math.nan if outlook.transactions_at_risk is None else outlook.transactions_at_risk
+        weak = len(outlook.single_points)
+        gauge(
+            "raftctl_failures_tolerated",
+            "Members that may fail, as in `status`; leader only",
+            outlook.failures_tolerated,
+        )
+        gauge(
+            "raftctl_single_points_of_failure",
+            "Members whose loss would stop writes, but should not; leader only",
+            weak,
+        )
+        gauge("raftctl_transactions_at_risk", "As in `status`, NaN if unknown; leader only", at_risk)
     if group := sample.group:
         gauge("raftctl_group_state", "Always 1; the label shows this mysqld's state in its group", 1, state=group.state)
         gauge("raftctl_group_members", "Members of the group", len(group.members))

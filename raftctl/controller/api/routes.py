@@ -45,6 +45,7 @@ from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.inventory.fields import parse_duration
 from raftctl.migrations.old_names import with_old_fields
 from raftctl.planner.engines import rules_for
+from raftctl.planner.outlook import outlook_of_answers
 from raftctl.tls import peer_subject
 
 logger = logging.getLogger(__name__)
@@ -157,7 +158,9 @@ class Api:
         peers = [name for name in members if name != node.name]
         found = await asyncio.gather(*(node.questions.facts_of(name, STATUS_SECONDS) for name in peers))
         answers: dict[str, Answer] = {**dict(zip(peers, found, strict=True)), node.name: node.facts()}
-        return _json(build_status(members=members, answers=answers, cluster=node.config.cluster))
+        return _json(
+            build_status(members=members, answers=answers, foresee=outlook_of_answers, cluster=node.config.cluster)
+        )
 
     async def history(self, _: web.Request) -> web.Response:
         return _json(self._node.state.history)

@@ -4,111 +4,126 @@ This module pretends that the member is lost. It then calls the leader's real de
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
+
 import msgspec
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
-from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import ClusterState, MemberRole
-from raftctl.planner.explanation import Candidate, Explanation, candidate, cannot_explain, votes_without
+from raftctl.cluster.state import ClusterState
+from raftctl.planner.explanation import (
+    Candidate,
+    Explanation,
+    acknowledges,
+    candidate,
+    cannot_explain,
+    missing_voters,
+    role_of,
+    votes_without,
+    why_not_ready,
+)
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.failover import choose, consider_failover, eligibility
+from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import ClusterView, receives
 
 replace = msgspec.structs.replace
+
+_LAST_WRITE: Final = GTIDSet.parse("00000000-0000-0000-0000-000000000001:1")  # stands for a write that is yet to come
 
 
 def explain_loss(state: ClusterState, view: ClusterView, member: str, *, leader: str) -> Explanation | list[Refusal]:
     """Predict what happens if the host of `member` is lost. `leader`: the Raft leader."""
     if refusal := cannot_explain(state, member):
         return [refusal]
-    lost = _without(state, view, member)
-    voters, left, needed = votes_without(state, view, member)
-    if left < needed and member in (view.voters or state.members):
-        return _no_quorum(state, member, f"{left} of {voters} voters would be left, {needed} are needed")
-    election = (f"{member} leads the controllers: another one is elected, within about a second",)
-    before = election if member == leader else ()
-    role = state.members[member].role
-    if member == state.primary:
-        return _primary_lost(state, lost, before)
-    if role is MemberRole.DATA and member in state.sync_set:
-        return _replica_lost(state, lost, member, before)
-    line = f"{state.primary} stays primary: writes do not wait for {member}. {left} voters remain, {needed} are needed"
-    return Explanation(member, role.value, serving=True, outcome=(*before, line))
+    found = explain_losses(state, view, (member,))
+    if found.promoted and found.serving:
+        # Name the member that the present reports favour, unless writes would wait for it.
+        present = _failover(state, view, (member,), _without(state, view, (member,)))
+        found = present if present.serving and present.promoted else found
+    _, left, needed = votes_without(state, view, (member,))
+    if member == leader and left >= needed:
+        election = f"{member} leads the controllers: another one is elected, within about a second"
+        return replace(found, outcome=(election, *found.outcome))
+    return found
 
 
-def _without(state: ClusterState, view: ClusterView, member: str) -> ClusterView:
-    """Return what the leader would see some seconds after `member` fails."""
-    members = {
-        name: replace(seen, report=_cut(state, seen.report, member))
-        for name, seen in view.members.items()
-        if name != member
-    }
-    return replace(view, members=members, listening_seconds=float("inf"), version_seconds=float("inf"))
+def explain_losses(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation:
+    """Predict what happens if all these hosts are lost at once. The answer is about the first of them."""
+    voters, left, needed = votes_without(state, view, lost)
+    if left < needed:
+        why = f"{left} of {voters} voters would be left, {needed} are needed{missing_voters(state, view, lost)}"
+        return _no_quorum(state, lost[0], why)
+    if state.primary in lost or view.up(state, state.primary) is None:
+        return _primary_lost(state, view, lost)
+    return _others_lost(state, view, lost, votes=f"{left} voters remain, {needed} are needed")
 
 
-def _cut(state: ClusterState, report: MemberReport, lost: str) -> MemberReport:
-    seen = _observation(report)
-    if report.mysql is None or seen is None or seen.channel is None:
-        return report
-    if seen.channel.source != state.members[lost].mysql:
-        return report
-    channel = replace(seen.channel, receiver=ReceiverState.CONNECTING, heard_seconds=None)
-    return replace(report, mysql=replace(report.mysql, observation=replace(seen, channel=channel)))
-
-
-def _observation(report: MemberReport | None) -> MySQLObservation | None:
-    return report.mysql.observation if report and report.mysql else None
+def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
+    """Return the members that could be promoted if they had the last write. They may need time to apply it."""
+    after = _without(state, _levelled(state, view), (state.primary,))
+    began = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
+    return [one.name for one in _promotion(state, after, began)[1] if one.eligible]
 
 
 def _no_quorum(state: ClusterState, member: str, why: str) -> Explanation:
-    fenced = f"{state.primary} is fenced within {state.settings.lease_ttl:g} s"
-    stop = f"the controllers have no majority: {why}. So {fenced}"
+    cause = f"the controllers have no majority: {why}"
+    stop = f"{cause}. So {state.primary} is fenced within {state.settings.lease_ttl:g} s"
     again = "writes resume when a majority is back. If the majority is permanently lost, run `raftctl force-members`"
-    role = "primary" if member == state.primary else state.members[member].role.value
-    return Explanation(member, role, serving=False, outcome=(stop, again))
+    return Explanation(member, role_of(state, member), serving=False, outcome=(stop, again), cause=cause)
 
 
-# --- the primary --------------------------------------------------------------------------------------
+# --- views of what may be -----------------------------------------------------------------------------
 
 
-def _primary_lost(state: ClusterState, view: ClusterView, before: tuple[str, ...]) -> Explanation:
-    member = state.primary
-    began = consider_failover(state, view)
-    if not isinstance(began, BeginFailover):
-        refusal = began or Refusal(Reason.NO_TARGET, f"a bug in `explain` makes {member} count as healthy", member)
-        hypothetical = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
-        _, candidates = _promotion(state, view, hypothetical)
-        line = f"no automatic failover: {refusal.text}"
-        return Explanation(member, "primary", False, (*before, line), refusals=(refusal,), candidates=tuple(candidates))
-    chosen, candidates = _promotion(state, view, began)
-    seconds = state.settings.silence_deadline if state.is_async else state.settings.election_timeout
-    silence = f"after {seconds:g} s of silence, or at once if its processes ended,"
-    silent = f"{silence} epoch {state.epoch + 1} begins"
-    if isinstance(chosen, list):
-        line = f"nobody could be promoted: {'; '.join(r.text for r in chosen)}"
-        return Explanation(
-            member, "primary", False, (*before, silent, line), refusals=tuple(chosen), candidates=tuple(candidates)
-        )
-    return Explanation(
-        member,
-        "primary",
-        serving=len(chosen.sync_set) > chosen.required_acks,
-        outcome=(*before, silent, *_after(state, chosen)),
-        promoted=chosen.target,
-        candidates=tuple(candidates),
-    )
+def _changed(
+    view: ClusterView, names: Iterable[str], change: Callable[[MySQLObservation], MySQLObservation]
+) -> ClusterView:
+    """Return `view` with other observations of these members."""
+    members = dict(view.members)
+    for name in names:
+        report = members[name].report
+        if report.mysql is not None and report.observation is not None:
+            mysql = replace(report.mysql, observation=change(report.observation))
+            members[name] = replace(members[name], report=replace(report, mysql=mysql))
+    return replace(view, members=members)
 
 
-def _promotion(
-    state: ClusterState, view: ClusterView, began: BeginFailover
-) -> tuple[Promote | list[Refusal], list[Candidate]]:
-    """Predict which member the failover would promote, and list the candidates."""
-    after, _ = apply(state, began, 0)
-    then = as_fenced(after, view)
-    return choose(after, then), _candidates(after, then)
+def _without(state: ClusterState, view: ClusterView, lost: Collection[str]) -> ClusterView:
+    """Return what the leader would see some seconds after the members in `lost` fail."""
+    sources = {state.members[name].mysql for name in lost}
+
+    def cut(seen: MySQLObservation) -> MySQLObservation:
+        if seen.channel is None or seen.channel.source not in sources:
+            return seen
+        return replace(seen, channel=replace(seen.channel, receiver=ReceiverState.CONNECTING, heard_seconds=None))
+
+    members = {name: seen for name, seen in view.members.items() if name not in lost}
+    later = replace(view, members=members, listening_seconds=float("inf"), version_seconds=float("inf"))
+    return _changed(later, members, cut)
+
+
+def _receiving(state: ClusterState, view: ClusterView) -> dict[str, MemberReport]:
+    reports = {m: view.up(state, m) for m in state.sync_set if m != state.primary}
+    return {m: report for m, report in reports.items() if report and receives(state, report)}
+
+
+def _levelled(state: ClusterState, view: ClusterView) -> ClusterView:
+    """Return `view` as if all receiving replicas had been observed at the same moment.
+
+    Under load, the one that was observed last has the most. That says nothing about the moment of a fault."""
+    reports, everything = _receiving(state, view), GTIDSet()
+    for report in reports.values():
+        everything |= report.on_disk - report.errant
+    return _receive(view, reports, everything)
+
+
+def _receive(view: ClusterView, names: Iterable[str], gtids: GTIDSet) -> ClusterView:
+    return _changed(view, names, lambda seen: replace(seen, gtid_received=seen.gtid_received | (gtids - seen.holds)))
 
 
 def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
@@ -121,9 +136,73 @@ def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
             ),
         )
         for name, seen in view.members.items()
-        if (observation := _observation(seen.report))
+        if (observation := seen.report.observation)
     }
     return replace(view, members=fenced)
+
+
+# --- the primary --------------------------------------------------------------------------------------
+
+
+def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation:
+    """Explain the worst case: each replica that receives may be the only one with the last write."""
+    gone, level = (*lost, state.primary), _levelled(state, view)
+    found = _failover(state, level, lost, _without(state, level, gone))
+    if not found.serving:
+        return found
+    receiving = _receiving(state, view)
+    others = [one for one in found.candidates if one.name not in lost]
+    if all(one.eligible and not _cannot_acknowledge(state, view, one.name) for one in others):
+        return found  # it does not matter which one has the last write
+    for one in others:
+        # A slow member is passed over: other members have each acknowledged write too, or it is needed as a replica.
+        if one.name not in receiving or (one.eligible and why_not_ready(receiving[one.name])):
+            continue
+        ahead = _receive(level, (one.name,), _LAST_WRITE)
+        worst = _failover(state, ahead, lost, _without(state, ahead, gone))
+        if not worst.serving and one.eligible:
+            return worst
+        if not worst.serving:
+            cause = f"{one.name} may be the only replica with the last write, and {one.text}"
+            outcome = (*worst.outcome[:1], f"nobody might be promoted: {cause}")
+            return replace(worst, outcome=outcome, candidates=found.candidates, cause=cause)
+    return found
+
+
+def _failover(state: ClusterState, view: ClusterView, lost: tuple[str, ...], after: ClusterView) -> Explanation:
+    """Run a failover on `after`, the view without the lost members. `view` is from before the loss."""
+    began = consider_failover(state, after)
+    by_hand = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
+    chosen, candidates = _promotion(state, after, began if isinstance(began, BeginFailover) else by_hand)
+    stops = Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(), candidates=tuple(candidates))
+    if not isinstance(began, BeginFailover):
+        refusal = began or Refusal(Reason.NO_TARGET, "a bug in `explain` makes the primary count as healthy")
+        unfit = [one.text for one in candidates if not one.eligible and one.name not in lost]
+        cause = "; ".join([f"no automatic failover: {refusal.text}", *unfit])
+        return replace(stops, outcome=(cause,), refusals=(refusal,), cause=cause)
+    seconds = state.settings.silence_deadline if state.is_async else state.settings.election_timeout
+    silent = f"after {seconds:g} s of silence, or at once if its processes ended, epoch {state.epoch + 1} begins"
+    if isinstance(chosen, list):
+        cause = f"nobody could be promoted: {'; '.join(r.text for r in chosen)}"
+        return replace(stops, outcome=(silent, cause), refusals=tuple(chosen), cause=cause)
+    if why_not_ready(view.members[chosen.target].report):
+        # `reconsider_target` replaces a new primary that is slow, if another member has applied everything.
+        ready = [one.name for one in candidates if one.eligible and not why_not_ready(view.members[one.name].report)]
+        second = _promotion(state, after, replace(began, target=ready[0]))[0] if ready else chosen
+        chosen = second if isinstance(second, Promote) else chosen
+    serving, line = _first_write(state, view, lost, chosen, candidates)
+    promoted = f"{chosen.target} is promoted: {chosen.why}"
+    cause = "" if serving else f"{chosen.target} is promoted, but {line}"
+    return replace(stops, serving=serving, outcome=(silent, promoted, line), promoted=chosen.target, cause=cause)
+
+
+def _promotion(
+    state: ClusterState, view: ClusterView, began: BeginFailover
+) -> tuple[Promote | list[Refusal], list[Candidate]]:
+    """Predict which member the failover would promote, and list the candidates."""
+    after, _ = apply(state, began, 0)
+    then = as_fenced(after, view)
+    return choose(after, then), _candidates(after, then)
 
 
 def _candidates(state: ClusterState, view: ClusterView) -> list[Candidate]:
@@ -144,39 +223,72 @@ def _outside(state: ClusterState, view: ClusterView, member: str) -> Refusal:
     return view.why_not_up(state, member)
 
 
-def _after(state: ClusterState, chosen: Promote) -> tuple[str, ...]:
-    replicas = [m for m in chosen.sync_set if m != chosen.target]
-    lines = [f"{chosen.target} is promoted: {chosen.why}"]
-    if len(replicas) < chosen.required_acks:
-        have = f"only {', '.join(replicas)}" if replicas else "none"
-        lines.append(f"writes wait: each needs {chosen.required_acks} of the replicas, and {have} can acknowledge")
-    elif chosen.required_acks < state.required_acks:
-        lines.append(f"durability is lowered: {chosen.required_acks} of {state.required_acks} replicas acknowledge")
-    else:
-        lines.append(
-            f"its writes are acknowledged by {', '.join(replicas) or 'nobody'}; needed: {chosen.required_acks}"
-        )
-    return tuple(lines)
+def _first_write(
+    state: ClusterState, view: ClusterView, lost: tuple[str, ...], chosen: Promote, candidates: list[Candidate]
+) -> tuple[bool, str]:
+    """Return whether the new primary could commit soon, and a line that says so."""
+    if slow := why_not_ready(view.members[chosen.target].report):
+        return False, f"writes wait: {slow.text}"
+    others = [one for one in candidates if one.name not in (chosen.target, *lost)]
+    hindered = {one.name: why for one in others if (why := _cannot_follow(state, view, chosen, one))}
+    able = [one.name for one in others if one.name not in hindered]
+    if len(able) < chosen.required_acks:
+        return _too_few(state, chosen.required_acks, able, hindered.values())
+    if chosen.required_acks < state.required_acks:
+        return True, f"durability is lowered: {chosen.required_acks} of {state.required_acks} replicas acknowledge"
+    return True, f"its writes are acknowledged by {', '.join(able) or 'nobody'}; needed: {chosen.required_acks}"
 
 
-# --- a replica ----------------------------------------------------------------------------------------
+def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one: Candidate) -> str | None:
+    """Return why this member would not acknowledge the new primary's writes soon, None if it would."""
+    if not one.eligible and one.reason != Reason.MISSING_TRANSACTIONS:  # it gets these from the new primary
+        return one.text
+    if one.name not in chosen.sync_set:
+        return f"{one.name} has transactions that {chosen.target} lacks"
+    if slow := why_not_ready(view.members[one.name].report):
+        return slow.text
+    # While the primary is down, no replica receives. That says nothing against them.
+    return _cannot_acknowledge(state, view, one.name) if view.up(state, state.primary) else None
 
 
-def _replica_lost(state: ClusterState, view: ClusterView, member: str, before: tuple[str, ...]) -> Explanation:
-    rest = tuple(m for m in state.sync_set if m != member)
-    able = [
-        m
-        for m in rest
-        if m not in (state.primary, *state.locked) and view.up(state, m) and receives(state, view.report(state, m))
-    ]
-    wanted = min(state.required_acks, wanted_acks(state, rest))
-    if len(able) >= state.required_acks:
-        acks = f"acknowledgements from {', '.join(able) or 'nobody'}, needed: {state.required_acks}"
-        line = f"{state.primary} stays primary: {acks}"
-        return Explanation(member, "data", serving=True, outcome=(*before, line))
-    if wanted < state.required_acks:
-        line = f"writes wait some seconds, then continue with acknowledgements from {wanted or 'none'} of the replicas"
-        return Explanation(member, "data", serving=True, outcome=(*before, line))
+# --- other members ------------------------------------------------------------------------------------
+
+
+def _others_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...], *, votes: str) -> Explanation:
+    member, needed = lost[0], state.source_acks
+    others = [m for m in state.data_members if m not in (state.primary, *lost)]
+    hindered = {m: why for m in others if (why := _cannot_acknowledge(state, view, m))}
+    able = [m for m in others if m not in hindered]
+    serving, line = True, f"{state.primary} stays primary: writes do not wait for {member}. {votes}"
+    if len(able) < needed:
+        serving, line = _too_few(state, needed, able, hindered.values())
+    elif member in state.sync_set:
+        line = f"{state.primary} stays primary: acknowledgements from {', '.join(able) or 'nobody'}, needed: {needed}"
+    return Explanation(member, role_of(state, member), serving, outcome=(line,), cause="" if serving else line)
+
+
+def _cannot_acknowledge(state: ClusterState, view: ClusterView, member: str) -> str | None:
+    """Return why the present primary cannot count on this member, None if it can."""
+    report = view.up(state, member)
+    if report is None:
+        return view.why_not_up(state, member).text
+    if member in state.locked:
+        return f"{member} is locked out"
+    if member not in state.sync_set:
+        return f"{member} is not in the sync set"
+    if not receives(state, report):
+        channel = report.observation.channel if report.observation else None
+        error = f": {channel.receiver_error}" if channel and channel.receiver_error else ""
+        return f"{member} does not receive from {state.primary}{error}"
+    if not acknowledges(state, report) or member not in able_without(state, view, state.primary):
+        hindrance = why_not_ready(report)
+        return hindrance.text if hindrance else f"{member} does not acknowledge"
+    return None
+
+
+def _too_few(state: ClusterState, needed: int, able: list[str], causes: Iterable[str]) -> tuple[bool, str]:
+    if state.settings.durability_policy == "available":
+        rest = f"acknowledgements from {len(able) or 'none'} of the replicas"
+        return True, f"writes wait some seconds, then continue with {rest}"
     have = f"only {', '.join(able)}" if able else "none"
-    line = f"writes wait: each needs {state.required_acks} of the replicas, and {have} can acknowledge"
-    return Explanation(member, "data", serving=False, outcome=(*before, line))
+    return False, "; ".join([f"writes wait: each needs {needed} of the replicas, and {have} can acknowledge", *causes])

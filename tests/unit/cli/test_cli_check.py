@@ -9,7 +9,6 @@ import pytest
 from raftctl.cli.nagios import Level, Range, Topic, judge
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import Pause, Phase
-from raftctl.cluster.status import build_status
 from raftctl.errors import UsageError
 from tests.support.member_facts import (
     cluster_state,
@@ -19,6 +18,7 @@ from tests.support.member_facts import (
     member,
     primary_mysqld,
     replica_mysqld,
+    status_of,
     with_mysql,
     with_mysql_state,
     with_state,
@@ -29,7 +29,7 @@ REFUSED = "connection refused"
 
 def line(answers: dict[str, MemberFacts | str], topic: Topic, **thresholds: Range) -> str:
     members = {name: member(name) for name in answers}
-    status = build_status(members=members, answers=answers, cluster="orders")
+    status = status_of(members=members, answers=answers, cluster="orders")
     return judge(status, topic, **thresholds).line()
 
 

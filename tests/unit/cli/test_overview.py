@@ -13,10 +13,9 @@ from raftctl.client import cluster as under_test
 from raftctl.client.cluster import Cluster, open_cluster, status_of_all
 from raftctl.client.selection import Via
 from raftctl.cluster.facts import MemberFacts, MySQLState
-from raftctl.cluster.status import build_status
 from raftctl.cluster.status_model import ClusterStatus, Health
 from tests.support.fake_controllers import FakeCluster
-from tests.support.member_facts import cut_off, healthy, leaderless, with_mysql_state, with_state
+from tests.support.member_facts import cut_off, healthy, leaderless, status_of, with_mysql_state, with_state
 from tests.support.waiting import wait_until
 
 SECONDS = 60.0
@@ -29,7 +28,7 @@ def serve(orders: FakeCluster, answers: Answers, *, reached: Mapping[str, Member
     known = {name: found.replies["GET /v1/member"][1] for name, found in orders.controllers.items()}
     heard = {name: known[name] if reached is None else reached.get(name, "no answer") for name in known}
     members = known["db1"].state.members
-    orders.controllers["db1"].replies["GET /v1/status"] = (200, build_status(members=members, answers=heard))
+    orders.controllers["db1"].replies["GET /v1/status"] = (200, status_of(members=members, answers=heard))
     return open_cluster(Options(inventory=orders.inventory, via=Via.API))
 
 
@@ -103,7 +102,7 @@ def test_memory_does_not_grow_with_the_number_of_clusters(orders: FakeCluster, m
     def overview(cluster: Cluster, _: float | None) -> ClusterStatus:
         with contextlib.suppress(threading.BrokenBarrierError):
             met.append(meeting.wait())
-        return build_status(members=cluster.inventory.members(), answers={})
+        return status_of(members=cluster.inventory.members(), answers={})
 
     monkeypatch.setattr(under_test, "known_clusters", lambda _: [inventory] * (2 * most + 2))
     monkeypatch.setattr(Cluster, "overview", overview)

@@ -7,8 +7,9 @@ import re
 from typer.main import get_command
 
 from raftctl.cli.main import app
-from raftctl.cluster.advice import ADVICE, advice
-from raftctl.cluster.status_model import Issue, IssueCode, Quorum
+from raftctl.cluster.advice import ADVICE, AWAY, FAILING, HELD, IDLE, advice
+from raftctl.cluster.status_model import Issue, IssueCode
+from tests.support.member_facts import healthy, leaderless, status_of
 
 
 def test_each_issue_has_advice():
@@ -17,12 +18,15 @@ def test_each_issue_has_advice():
 
 def test_only_a_lost_majority_is_a_reason_for_force_members():
     lost = Issue(IssueCode.NO_QUORUM, None, "")
-    assert "force-members" in advice(lost, Quorum(voters=3, required=2, reachable=1, ok=False))
-    assert "force-members" not in advice(lost, Quorum(voters=3, required=2, reachable=2, ok=False))
+    electing = leaderless(healthy())
+    assert "force-members" in advice(lost, status_of(members={}, answers={"db1": electing["db1"]}))
+    assert "force-members" not in advice(lost, status_of(members={}, answers=electing))
 
 
 def test_each_command_in_the_advice_exists():
-    lines = [line for text in ADVICE.values() for line in re.findall("`raftctl (.*?)`", text)]
+    lines = [
+        line for text in (*ADVICE.values(), AWAY, FAILING, HELD, IDLE) for line in re.findall("`raftctl (.*?)`", text)
+    ]
     assert lines
     for line in lines:
         command = get_command(app)

@@ -1,0 +1,142 @@
+"""What `status` claims about the next faults: the answers of `explain`, for each member and each set of members."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, Outlook
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import ClusterState, Engine, MemberRole
+from raftctl.planner.engines import rules_for
+from raftctl.planner.explanation import acknowledges, is_applying
+from raftctl.planner.view import ClusterView, Seen, receives
+
+replace = msgspec.structs.replace
+
+_NEVER: Final = float("inf")
+
+
+def outlook(state: ClusterState, view: ClusterView) -> Outlook:
+    """Return how many members may fail, whose loss would stop writes, and which transactions are at risk."""
+    report = view.up(state, state.primary)
+    primary = report.observation if report else None
+    if primary is None:
+        return Outlook()
+    at_risk = _at_risk(state, view, primary)
+    if not primary.writable:
+        return Outlook(transactions_at_risk=at_risk)
+    rules = rules_for(state.engine)
+    # Without automatic failover, no fault of the primary is tolerated. That is the operator's choice, and no defect.
+    # But `raftctl failover` must be able to succeed.
+    automatic = replace(state, paused=None, settings=replace(state.settings, failover_automatic=True))
+    losses = {name: rules.explain_losses(automatic, view, (name,)) for name in sorted(state.members)}
+    fatal = {name: loss.cause for name, loss in losses.items() if not loss.serving}
+    return Outlook(
+        failures_tolerated=0 if fatal else _tolerated(state, view, at_least=int(state.is_failover_automatic)),
+        single_points={name: cause for name, cause in fatal.items() if _should_survive(state, view, name)},
+        transactions_at_risk=at_risk,
+    )
+
+
+def outlook_of_answers(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+    """Return the outlook from the members' own answers. A member that is not in `facts` counts as lost."""
+    members = {}
+    for name, answer in facts.items():
+        report = answer.report
+        members[name] = Seen(report=report, age=0.0, receiving_age=0.0 if _follows(state, answer) else _NEVER)
+    if state.primary in members and (earlier := _primary_earlier(state, facts)) is not None:
+        members[state.primary] = replace(members[state.primary], earlier=earlier)
+    return outlook(state, ClusterView(members, listening_seconds=_NEVER, version_seconds=_NEVER, voters=voters))
+
+
+def _follows(state: ClusterState, answer: MemberFacts) -> bool:
+    return bool(state.primary) and receives(state, answer.report)
+
+
+def _primary_earlier(state: ClusterState, facts: Mapping[str, MemberFacts]) -> MemberReport | None:
+    """Return the primary's report, with the transactions that it had a second ago. None if it does not say."""
+    answer = facts[state.primary]
+    report, seen = answer.report, answer.report.observation
+    if answer.executed_earlier is None or report.mysql is None or seen is None:
+        return None
+    return replace(
+        report, mysql=replace(report.mysql, observation=replace(seen, gtid_executed=answer.executed_earlier))
+    )
+
+
+def _tolerated(state: ClusterState, view: ClusterView, *, at_least: int) -> int:
+    """Return the largest number such that writes survive the loss of any set of that many members."""
+    rules = rules_for(state.engine)
+    # Sets with the primary come first, because they are the most likely to stop writes.
+    names = sorted(state.members, key=lambda name: name != state.primary)
+    for size in range(at_least + 1, len(names) + 1):
+        if not all(rules.explain_losses(state, view, lost).serving for lost in itertools.combinations(names, size)):
+            return size - 1
+    return 0
+
+
+def _should_survive(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether the configuration promises that writes survive the loss of `name`, if all other members are well."""
+    voters = len(state.members) - len(set(state.joining) - set(view.voters))
+    data = state.lasting_data_members
+    is_data = state.members[name].role is MemberRole.DATA
+    if state.engine is Engine.GROUP:
+        return not is_data or len(data) > 2 or (len(data) == 2 and voters > 2 and not state.xcom_addresses)
+    if voters <= 2:
+        return False
+    rest = [m for m in data if m != name]
+    return not is_data or wanted_acks(state, rest) < len(rest)
+
+
+# --- transactions at risk -----------------------------------------------------------------------------
+
+
+def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) -> int:
+    """Count the committed transactions that no member has that could take over from the primary.
+
+    The members are observed at different moments, so under load the primary always seems to have more. That does not
+    count while commits wait for replicas, and a member that can take over keeps up with the primary."""
+    successors = rules_for(state.engine).successors(state, view)
+    safe = GTIDSet()
+    for name in state.data_members:
+        if name != state.primary:
+            safe |= _kept_on(state, view, name, is_successor=name in successors)
+    following = [m for m in successors if acknowledges(state, view.up(state, m))]
+    if following and _commits_wait(state, primary):
+        earlier = view.members[state.primary].earlier
+        had = earlier.observation if earlier else None
+        # If no other replica can acknowledge, each commit has waited for one of these members.
+        others = len(primary.group.members) - 1 if primary.group else primary.semi_sync.clients
+        alone = others <= len(following) and {*following, state.primary} == set(state.sync_set)
+        if alone or had is None or had.gtid_executed <= safe:
+            return 0
+    return (primary.gtid_executed - safe).count()
+
+
+def _commits_wait(state: ClusterState, primary: MySQLObservation) -> bool:
+    if primary.group is not None and primary.group.members:
+        return primary.group.has_majority
+    return state.required_acks > 0 and primary.semi_sync.waits_for > 0
+
+
+def _kept_on(state: ClusterState, view: ClusterView, name: str, *, is_successor: bool) -> GTIDSet:
+    """Return the transactions that are safe on this member.
+
+    A member that has dropped out keeps what it applied before. Nothing counts on a member whose data are in doubt, or
+    that replicates and still cannot take over."""
+    report = view.report(state, name)
+    seen = report.observation if report else None
+    if report is None or report.mysql is None or seen is None:
+        return GTIDSet()
+    if is_successor:
+        return seen.holds
+    mysql = report.mysql
+    in_doubt = mysql.errant or mysql.damage or mysql.incomplete or mysql.state is MySQLState.REBUILDING
+    replicates = mysql.state is MySQLState.REPLICA and receives(state, report) and is_applying(report)
+    return GTIDSet() if in_doubt or replicates else seen.gtid_executed

@@ -1,0 +1,38 @@
+"""What `status` says about a running MySQL group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from raftctl.sandbox.distribution import MySQLDistribution
+from tests.support.stage import CALM, Stage, start_stage
+
+pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def group(distribution: MySQLDistribution) -> Iterator[Stage]:
+    with start_stage(namespaces=False, settings=("engine=group", *CALM)) as made:
+        yield made
+
+
+def test_a_healthy_group_under_load_keeps_its_claims(group: Stage) -> None:
+    group.wait_healthy()
+    with group.writing() as writer:
+        assert group.raftctl("config", "set", "raft.election_timeout=5s", "--yes").returncode == 0
+        for _ in range(15):
+            assert writer.wait_for(3, 30)
+            status = group.status()
+            assert (status.issues, status.failures_tolerated, status.at_risk.transactions) == ((), 1, 0)
+    assert status.group_mode == "single-primary"
+
+
+def test_multi_primary_mode_is_shown(group: Stage) -> None:
+    assert group.raftctl("config", "set", "group.single_primary_mode=false", "--yes").returncode == 0
+    status = group.wait(lambda s: s.health == "ok" and all(row.mysql.writable for row in s.members), "all write", 40)
+    assert (status.group_mode, status.failures_tolerated) == ("multi-primary", 1)
+    lines = [line.split() for line in group.raftctl("status").stdout.splitlines()]
+    assert "multi-primary" in lines[0]
+    assert ["primary" in words for words in lines if words[:1] in (["db1"], ["db2"], ["db3"])] == [True] * 3

@@ -1,0 +1,213 @@
+"""What `status` claims about the next fault, and what it advises."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from raftctl.cli.nagios import Level, Topic, judge
+from raftctl.cluster.advice import ADVICE, AWAY, FAILING, advice
+from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
+from raftctl.cluster.group_view import GroupState
+from raftctl.cluster.observation import ReceiverState
+from raftctl.cluster.state import Pause, Settings
+from raftctl.cluster.status import Answer, build_status
+from raftctl.cluster.status_model import ClusterStatus, Health, IssueCode
+from tests.support.member_facts import (
+    cluster_state,
+    cut_off,
+    gtids,
+    healthy,
+    healthy_group,
+    primary_mysqld,
+    replace,
+    replica_mysqld,
+    status_of,
+    with_mysql,
+    with_state,
+)
+
+FIVE = ("db1", "db2", "db3", "db4", "db5")
+
+
+def status(answers: Mapping[str, Answer]) -> ClusterStatus:
+    return status_of(members={}, answers=answers)
+
+
+def single_points(found: ClusterStatus) -> dict[str | None, str]:
+    return {one.member: one.text for one in found.issues if one.code is IssueCode.SINGLE_POINT_OF_FAILURE}
+
+
+def with_replica(answers: dict[str, MemberFacts], name: str, facts: Any = (), **seen: Any) -> dict[str, MemberFacts]:
+    return answers | {name: with_mysql(answers[name], replace(replica_mysqld(name=name, **seen), **dict(facts)))}
+
+
+def observed(answer: MemberFacts, *, facts: Any = (), group: Any = (), **changes: Any) -> MemberFacts:
+    mysql = answer.report.mysql
+    seen = replace(mysql.observation, **changes)
+    seen = replace(seen, group=replace(seen.group, **dict(group))) if group else seen
+    return with_mysql(answer, replace(mysql, observation=seen, **dict(facts)))
+
+
+@pytest.mark.parametrize("name", ["db2", "db3"])
+@pytest.mark.parametrize(
+    ("trouble", "also_needed"),
+    [
+        ({"facts": {"errant": gtids(1, server="db5")}}, False),
+        ({"executed": 90, "received": 100, "applier_error": "Duplicate entry"}, False),
+        ({"executed": 90, "received": 100, "applier_running": False}, False),
+        ({"executed": 90, "received": 100, "lag": 45.0}, False),
+        ({"acknowledges": False}, True),
+        ({"receiver": ReceiverState.CONNECTING, "receiver_error": "Access denied"}, True),
+        ({"facts": {"disk_full": "/var/lib/mysql"}}, True),
+        ({"facts": {"state": MySQLState.DOWN}}, True),
+    ],
+    ids=str,
+)
+def test_one_unfit_replica_of_two_makes_the_primary_a_single_point(name: str, trouble: Any, also_needed: bool):
+    found = status(with_replica(healthy(), name, **trouble))
+    other = ({"db2", "db3"} - {name}) if also_needed else set()
+    assert (found.failures_tolerated, set(single_points(found))) == (0, {"db1", *other})
+    assert all(name in text for text in single_points(found).values()), "it names the cause"
+    assert judge(found, Topic.ALL).level is judge(found, Topic.REPLICATION).level is Level.WARNING
+
+
+def test_a_member_that_only_this_command_cannot_reach_is_neither_counted_nor_called_lost():
+    found = status(healthy() | {"db3": "timed out"})
+    assert (found.failures_tolerated, single_points(found)) == (0, {})
+
+
+def test_a_locked_out_replica_does_not_count():
+    assert set(single_points(status(with_state(healthy(), locked=("db3",))))) == {"db1", "db2"}
+
+
+@pytest.mark.parametrize(("lag", "error", "tolerated"), [(0.0, "", 2), (45.0, "", 1), (None, "Duplicate entry", 0)])
+def test_five_members(lag: float | None, error: str, tolerated: int):
+    """A replica that cannot apply may be the only one with the last write. A slow one is passed over."""
+    answers = healthy(state=cluster_state(data=FIVE, required_acks=2))
+    found = status(with_replica(answers, "db2", executed=90, received=100, lag=lag, applier_error=error))
+    assert found.failures_tolerated == tolerated
+
+
+def test_a_lost_witness_makes_both_data_members_single_points():
+    answers = healthy(state=cluster_state(data=("db1", "db2"), witnesses=("w1",), policy="available"))
+    assert set(single_points(status(cut_off(answers, "w1") | {"w1": "refused"}))) == {"db1", "db2"}
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        cluster_state(data=("db1",), required_acks=0),
+        cluster_state(data=("db1", "db2"), policy="available"),
+        cluster_state(required_acks=2),
+        cluster_state(settings=Settings(failover_automatic=False)),
+    ],
+    ids=["one server", "two voters", "durability all", "no automatic failover"],
+)
+def test_what_the_configuration_does_not_promise_is_no_issue(state: Any):
+    found = status(healthy(state=state, leader="db1"))
+    assert (found.health, found.failures_tolerated) == (Health.OK, 0)
+
+
+def test_a_pause_tolerates_nothing_and_hides_nothing():
+    paused = with_state(healthy(), paused=Pause("", "ann", 0))
+    assert (status(paused).failures_tolerated, single_points(status(paused))) == (0, {})
+    assert set(single_points(status(with_replica(paused, "db3", executed=90, received=100, lag=45.0)))) == {"db1"}
+
+
+@pytest.mark.parametrize("read", [(100, 130, 160), (160, 100, 130), (130, 160, 100)])
+def test_members_that_are_read_at_different_moments_cause_no_alarm(read: tuple[int, int, int]):
+    answers = healthy()
+    answers["db1"] = replace(with_mysql(answers["db1"], primary_mysqld(executed=read[0])), executed_earlier=gtids(80))
+    for name, received in zip(("db2", "db3"), read[1:], strict=True):
+        answers = with_replica(answers, name, executed=received - 9, received=received, lag=0.2)
+    found = status(answers)
+    assert (found.health, found.failures_tolerated, found.at_risk.transactions) == (Health.OK, 1, 0)
+
+
+@pytest.mark.parametrize(("received", "at_risk"), [(40, 60), (85, 0)])
+def test_an_acknowledgement_of_a_member_that_cannot_take_over_protects_nothing(received: int, at_risk: int):
+    answers = with_replica(healthy(), "db3", facts={"errant": gtids(1, server="db5")})
+    answers["db1"] = replace(answers["db1"], executed_earlier=gtids(80))
+    assert status(with_replica(answers, "db2", executed=received)).at_risk.transactions == at_risk
+
+
+def test_the_planner_is_not_loaded_if_the_leader_says_that_all_is_well():
+    asked = []
+    answers = healthy()
+    answers["db2"] = replace(answers["db2"], outlook=Outlook(1, {}, 0))
+
+    def tolerated(found: Mapping[str, Answer]) -> int:
+        return build_status(
+            members={}, answers=found, foresee=lambda *_: asked.append(1) or Outlook()
+        ).failures_tolerated
+
+    assert (tolerated(answers), asked) == (1, [])
+    assert (tolerated(answers | {"db3": "timed out"}), asked) == (0, [1]), "the leader may not have noticed yet"
+
+
+# --- a group ------------------------------------------------------------------------------------------
+
+
+def test_a_group_whose_secondaries_cannot_apply():
+    answers = healthy_group()
+    listed = answers["db1"].report.observation.group.members
+    members = (listed[0], *(replace(one, state=GroupState.RECOVERING) for one in listed[1:]))
+    answers["db1"] = observed(answers["db1"], gtid_executed=gtids(865), group={"members": members})
+    for name in ("db2", "db3"):
+        group = {"members": members, "applier_errors": (1410,), "gtid_received": gtids(865)}
+        answers[name] = observed(answers[name], facts={"state": MySQLState.JOINING}, group=group)
+    found = status(answers)
+    assert (found.failures_tolerated, found.at_risk.transactions) == (0, 765)
+    assert "db1" in single_points(found)
+    joining = next(issue for issue in found.issues if issue.code is IssueCode.JOINING)
+    assert "1410" in joining.text
+    assert advice(joining, found) == FAILING.format(member="db2")
+
+
+@pytest.mark.parametrize(("name", "tolerated"), [("db2", 0), ("db3", 1)])
+def test_a_group_elects_without_regard_to_lag(name: str, tolerated: int):
+    answers = healthy_group()
+    answers[name] = observed(answers[name], group={"apply_lag_seconds": 90.0})
+    assert status(answers).failures_tolerated == tolerated
+
+
+def test_a_dead_member_that_the_group_still_lists():
+    answers = healthy_group()
+    answers["db3"] = observed(answers["db3"], facts={"state": MySQLState.DOWN})
+    assert set(single_points(status(answers))) == {"db1", "db2"}
+
+
+def test_the_mode_of_a_group():
+    assert status(healthy()).group_mode is None
+    assert status(healthy_group()).group_mode == "single-primary"
+    assert status(healthy_group(primaries=("db1", "db2", "db3"))).group_mode == "multi-primary"
+
+
+# --- advice -------------------------------------------------------------------------------------------
+
+
+def advised(answers: Mapping[str, Answer], code: IssueCode) -> tuple[str, str]:
+    found = status(answers)
+    issue = next(issue for issue in found.issues if issue.code is code)
+    return issue.text, advice(issue, found)
+
+
+def test_wait_only_for_a_member_that_makes_progress():
+    joining = {"state": MySQLState.JOINING}
+    assert advised(with_replica(healthy(), "db3", joining), IssueCode.JOINING)[1] == ADVICE[IssueCode.JOINING]
+    for trouble in ({"receiver": ReceiverState.CONNECTING, "receiver_error": "denied"}, {"applier_error": "denied"}):
+        answers = with_replica(healthy(), "db3", joining, **trouble)
+        answers["db3"] = replace(answers["db3"], report=replace(answers["db3"].report, note="follows db1"))
+        text, what = advised(answers, IssueCode.JOINING)
+        assert "denied" in text
+        assert what == FAILING.format(member="db3")
+
+
+@pytest.mark.parametrize("code", [IssueCode.NOT_A_VOTER, IssueCode.NOT_IN_SYNC_SET])
+def test_hosts_that_force_members_has_excluded(code: IssueCode):
+    answers = with_state(cut_off(healthy(), "db3"), sync_set=("db1", "db2"))
+    answers = {name: replace(one, raft=replace(one.raft, voters=("db1", "db2"))) for name, one in answers.items()}
+    assert advised(answers | {"db3": "refused"}, code)[1] == AWAY.format(member="db3")
