@@ -14,7 +14,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, MemberRole
 from raftctl.planner.engines import rules_for
-from raftctl.planner.explanation import acknowledges, is_applying
+from raftctl.planner.explanation import acknowledges, is_applying, why_not_ready
 from raftctl.planner.view import ClusterView, Seen, receives
 
 replace = msgspec.structs.replace
@@ -75,10 +75,26 @@ def _tolerated(state: ClusterState, view: ClusterView, *, at_least: int) -> int:
     rules = rules_for(state.engine)
     # Sets with the primary come first, because they are the most likely to stop writes.
     names = sorted(state.members, key=lambda name: name != state.primary)
+    kinds = _kinds(state, view)
     for size in range(at_least + 1, len(names) + 1):
-        if not all(rules.explain_losses(state, view, lost).serving for lost in itertools.combinations(names, size)):
+        sets = {tuple(sorted(kinds[name] for name in lost)): lost for lost in itertools.combinations(names, size)}
+        if not all(rules.explain_losses(state, view, lost).serving for lost in sets.values()):
             return size - 1
     return 0
+
+
+def _kinds(state: ClusterState, view: ClusterView) -> dict[str, str]:
+    """Give the same word to members that are interchangeable: the voting replicas, if all of them are well.
+
+    Then one set stands for many. Asking about each set would block the leader of nine members for 0.2 s."""
+    successors = rules_for(state.engine).successors(state, view)
+    replicas = {m: view.up(state, m) for m in state.data_members if m != state.primary}
+    are_well = all(
+        report and m in successors and acknowledges(state, report) and not why_not_ready(report)
+        for m, report in replicas.items()
+    )
+    voters = view.voters or tuple(state.members)
+    return {m: "" if are_well and m in replicas and m in voters else m for m in state.members}
 
 
 def _should_survive(state: ClusterState, view: ClusterView, name: str) -> bool:

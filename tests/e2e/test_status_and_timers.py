@@ -109,11 +109,15 @@ def test_a_failing_applier_makes_the_primary_a_single_point(cluster: Stage) -> N
 def test_after_force_members_nobody_is_told_to_wait_for_dead_hosts(cluster: Stage) -> None:
     """This is the last test: it leaves one member."""
     survivor = cluster.healthy_primary()
+    succeeds(cluster, "config", "set", "raft.election_timeout=4s", "--yes")
+    wait_for_timeout(cluster, 4.0)
     dead = [name for name in cluster.sandbox.layout.names if name != survivor]
     for name in dead:
         cluster.sandbox.kill(name, Target.HOST)
     cluster.wait(lambda s: not s.quorum.ok, "the quorum is lost", 30)
-    succeeds(cluster, "force-members", survivor, "--yes")
+    succeeds(cluster, "force-members", survivor, "--confirm", cluster.cluster.name)
     status = cluster.wait(lambda s: s.quorum.ok and s.phase == "steady", "the survivor goes on", 30)
     advised = {one.member: advice(one, status) for one in status.issues if one.code is IssueCode.NOT_A_VOTER}
     assert advised == {name: AWAY.format(member=name) for name in dead}
+    shown = json.loads(succeeds(cluster, "config", "show", "-o", "json"))
+    assert shown["settings"]["raft.election_timeout"] == "4s"

@@ -6,6 +6,8 @@ from __future__ import annotations
 
 from functools import reduce
 
+import msgspec
+
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, Promote, Proof
 from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState

@@ -13,6 +13,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_failover
+from raftctl.planner.timers import refuse_change
 from tests.support.leader_views import (
     ADMITTED,
     AGAIN,
@@ -46,6 +47,10 @@ from tests.unit.planner.test_membership_decisions import REFUSALS as MEMBERSHIP_
 ALONE = a_state(required_acks=0, settings=Settings(durability_policy="available"))
 
 REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
+    "absurd timers": (
+        Reason.INVALID_SETTINGS,
+        lambda: refuse_change(STEADY, HEALTHY, Settings(election_timeout=3600.0), first=Settings()),
+    ),
     "no cluster": (Reason.NOT_INITIALIZED, lambda: ask(state=ClusterState())),
     "a change is under way": (Reason.CHANGE_UNDER_WAY, lambda: ask(state=FAILOVER)),
     "a failover in a switchover": (
