@@ -55,6 +55,11 @@ class Fenced(NamedTuple):
     def kind(self) -> Event:
         return Event.FENCED if self.fenced else Event.FENCING_FAILED
 
+    @property
+    def error(self) -> str | None:
+        """Why mysqld is not fenced: the error of the last step."""
+        return None if self.fenced else self.steps[-1].error
+
     def detail(self, *, by: str) -> dict[str, str | int | float | bool]:
         """Return every step's outcome and duration, for the history. `by`: the program that fenced."""
         outcomes = {step.name: f"{'ok' if step.ok else step.error} ({step.milliseconds} ms)" for step in self.steps}
@@ -146,6 +151,7 @@ class FencingEscalation:
     def _read_only(self) -> None:
         if not steps.set_super_read_only(self._open, timeout=READ_ONLY_SECONDS):
             raise MySQLError("cannot set super_read_only: running commits did not finish in time")
+        steps.require_no_waiting_commit(self._open, timeout=SESSIONS_SECONDS)
 
     def _connect(self) -> None:
         if self._conn is None or self._conn.has_hung_up():

@@ -25,6 +25,9 @@ SELECT ID AS id FROM performance_schema.processlist
 WHERE USER NOT IN ('system user', 'event_scheduler', 'unauthenticated user', %s, %s) AND USER NOT LIKE %s
   AND COMMAND <> 'Daemon'
 """
+_WAITING_COMMITS = """
+SELECT VARIABLE_VALUE FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_wait_sessions'
+"""
 _LOCK_WAIT_S = 1
 
 
@@ -66,14 +69,26 @@ def end_client_sessions(conn: Connection, *, timeout: float) -> int:
 def set_super_read_only(conn: Connection, *, timeout: float) -> bool:
     """Make the server read-only, unless a statement or commit is still running.
 
-    Returns True if no commit is in progress and none can start. Returns False if something is still running after a
-    second; then nothing has changed. `timeout` must be longer than that second."""
+    Returns True if no change of data is in progress and none can start. Returns False if something is still running
+    after a second; then nothing has changed. `timeout` must be longer than that second."""
     try:
         with _short_lock_wait(conn, timeout):
             _refuse_writes(conn, timeout)
     except LockWaitTimeout:
         return False
     return is_read_only(conn, timeout=timeout)
+
+
+def require_no_waiting_commit(conn: Connection, *, timeout: float) -> None:
+    """Raise NotVerified if a session still waits for a replica's acknowledgement after `timeout` seconds.
+
+    A read-only server can have such a session: FLUSH statements go to the binary log without the lock that
+    super_read_only waits for. raftctl's own empty transaction is one of them. KILL does not end the wait."""
+    conn.wait_until(
+        "a statement that no replica acknowledges",
+        lambda: not int(conn.scalar(_WAITING_COMMITS, timeout=timeout) or 0),
+        timeout,
+    )
 
 
 def stop_writes(conn: Connection, *, timeout: float) -> None:

@@ -183,6 +183,18 @@ def test_a_waiting_account_statement_does_not_block_fencing(mysqld_factory: MySQ
     assert not db1.server.is_running
 
 
+def test_a_waiting_flush_statement_does_not_outlast_fencing(mysqld_factory: MySQLFactory, writers: Writers) -> None:
+    """super_read_only does not wait for it, and fencing spares the sessions of raftctl's account."""
+    (db1,) = start_members(mysqld_factory, "db1", required_acks=1)
+    defender = Defender(db1)
+    with db1.admin() as own, db1.admin() as monitor:
+        flush = writers.execute(own, "FLUSH OPTIMIZER_COSTS")
+        wait_until(lambda: waiting_sessions(monitor), what="the statement to wait")
+        fenced = defender.run()
+        assert (fenced.fenced, fenced.killed) == (True, True), fenced
+        assert isinstance(flush.exception(timeout=DEADLINE_S), ConnectionLost)
+
+
 def test_a_frozen_server_is_killed_without_a_service_manager(mysqld_factory: MySQLFactory) -> None:
     (db1,) = start_members(mysqld_factory, "db1", required_acks=1)
     defender = Defender(db1)
