@@ -1,29 +1,66 @@
-"""This controller's history entries, which wait here until a leader accepts them."""
+"""This controller's history entries, which wait here until a leader accepts them.
+
+The history keeps a limited number of entries. So an entry that repeats is written less and less often, and says how
+often it has occurred."""
 
 from __future__ import annotations
 
 import asyncio
+import dataclasses
+import re
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
+
+import msgspec
 
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import MemberRequest, WriteHistory
 from raftctl.controller.coordination.operations import NO_QUORUM, OperationResult
+from raftctl.controller.process.tasks import wait_for
 
 ENTRIES_MAX: Final = 200  # the oldest are dropped; they are in this host's log file too
 RETRY_SECONDS: Final = 1.0
+FREE_REPEATS: Final = 5  # so many equal entries are written at once
+HOLD_SECONDS: Final = 30.0  # the time until the next one is written; it doubles with each
+HOLD_SECONDS_MAX: Final = 86400.0
+FORGET_SECONDS: Final = 7200.0  # after this time without it, an entry counts as new
 _NO_DETAIL: Final[Mapping[str, str | int | float | bool]] = {}
+_NUMBER: Final = re.compile(r"\b[0-9]+(-[0-9]+)?\b")  # counts, durations and GTID ranges, but not the 2 in "db2"
+
+
+@dataclasses.dataclass
+class _Repeated:
+    """Entries that differ only in their numbers. `held` is the latest one, if it is not written yet."""
+
+    count: int = 0
+    last_at: float = 0.0
+    due_at: float = float("-inf")
+    hold_seconds: float = HOLD_SECONDS
+    held: Record | None = None
+
+    def release(self, now: float) -> Record:
+        assert self.held is not None
+        record, self.held = self.held, None
+        if self.count >= FREE_REPEATS:
+            self.due_at, self.hold_seconds = now + self.hold_seconds, min(2 * self.hold_seconds, HOLD_SECONDS_MAX)
+        if self.count <= FREE_REPEATS:
+            return record
+        why = f"{record.why or Event(record.kind).meaning} ({self.count} times so far)"
+        return msgspec.structs.replace(record, why=why, detail=record.detail | {"repeated": self.count})
 
 
 class History:
     """Sends entries for `raftctl history` to the leader. `waiting` is the queue of unsent entries."""
 
-    def __init__(self, me: str, log: ClusterLog) -> None:
+    def __init__(self, me: str, log: ClusterLog, *, clock: Callable[[], float] = time.monotonic) -> None:
         self._me = me
         self._log = log
+        self._clock = clock
+        self._repeated: dict[tuple[str, str, int, str], _Repeated] = {}
         self._added = asyncio.Event()
         self.waiting: deque[Record] = deque(maxlen=ENTRIES_MAX)
 
@@ -38,8 +75,22 @@ class History:
     ) -> None:
         """Add an entry. By default it is about this member in the current epoch."""
         epoch = self._log.state.epoch if epoch is None else epoch
-        self.waiting.append(Record(kind=kind, member=member or self._me, epoch=epoch, why=why, detail=dict(detail)))
+        record = Record(kind=kind, member=member or self._me, epoch=epoch, why=why, detail=dict(detail))
+        self.release()
+        repeated = self._repeated.setdefault((kind, record.member, epoch, _NUMBER.sub("", why)), _Repeated())
+        repeated.count, repeated.last_at, repeated.held = repeated.count + 1, self._clock(), record
+        self.release()
         self._added.set()
+
+    def release(self) -> None:
+        """Move the entries that are due to `waiting`."""
+        now = self._clock()
+        for key, repeated in list(self._repeated.items()):
+            is_over = now - repeated.last_at >= FORGET_SECONDS
+            if repeated.held is not None and (now >= repeated.due_at or is_over):
+                self.waiting.append(repeated.release(now))
+            if is_over:
+                del self._repeated[key]
 
     async def write(self, ask: Callable[[MemberRequest], Awaitable[OperationResult]]) -> None:
         """Send the entries to the leader with `ask`. Never returns."""
@@ -49,4 +100,5 @@ class History:
                 while (await ask(request)).reason == NO_QUORUM:  # noqa: ASYNC110 (no event to wait for)
                     await asyncio.sleep(RETRY_SECONDS)
             self._added.clear()
-            await self._added.wait()
+            await wait_for(self._added, HOLD_SECONDS if self._repeated else None)
+            self.release()
