@@ -1,4 +1,4 @@
-"""End client sessions that block a change of primary.
+"""End client sessions that block a change of primary, or a CLONE.
 
 These steps can wait for a client:
 
@@ -7,6 +7,8 @@ These steps can wait for a client:
   waits for a long SELECT.
 - `fencing.stop_writes` waits for every statement that reads a table, and for LOCK TABLES of an idle session.
 - SET GLOBAL super_read_only waits for LOCK TABLES too, and for an ALTER TABLE that waits for an open transaction.
+- The applier waits for a session that has set `gtid_next` to the GTID of a received transaction.
+- A CLONE first drops all tables. That waits for every lock, also for that of a prepared XA transaction.
 
 Manual: https://dev.mysql.com/doc/refman/8.4/en/lock-instance-for-backup.html and
 https://dev.mysql.com/doc/refman/8.4/en/performance-schema-metadata-locks-table.html
@@ -15,6 +17,7 @@ https://dev.mysql.com/doc/refman/8.4/en/performance-schema-metadata-locks-table.
 from __future__ import annotations
 
 from raftctl.mysql.client import Connection
+from raftctl.mysql.gtid_owners import owners
 from raftctl.mysql.sessions import kill
 
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). MySQL refuses all other queries
@@ -65,6 +68,10 @@ _WAITING_THEMSELVES = """
   SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
   WHERE OBJECT_TYPE = 'TABLE' AND LOCK_STATUS = 'PENDING'
 """
+_OF_A_CLONE = """
+  SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
+  WHERE LOCK_STATUS = 'GRANTED' AND OBJECT_TYPE <> 'USER LEVEL LOCK' AND NOT OBJECT_SCHEMA <=> 'performance_schema'
+"""
 _RUNNING = "AND PROCESSLIST_COMMAND IN ('Query', 'Execute')"
 
 
@@ -97,6 +104,18 @@ def free_writers(conn: Connection, *, timeout: float) -> list[str]:
     Raises MySQLError."""
     holders = _end(conn, _TABLE_LOCKS, timeout)
     return sorted({*holders, *_end(conn, _WAITING_THEMSELVES, timeout, only_queries=True)})
+
+
+def free_gtids(conn: Connection, *, timeout: float) -> list[str]:
+    """Kill the idle client sessions that own a GTID, and return their accounts. Raises MySQLError."""
+    sessions = ", ".join(map(str, owners(conn.scalar("SELECT @@GLOBAL.gtid_owned", timeout=timeout))))
+    idle = "SELECT THREAD_ID FROM performance_schema.threads WHERE PROCESSLIST_COMMAND = 'Sleep' AND PROCESSLIST_ID IN"
+    return _end(conn, f"{idle} ({sessions})", timeout) if sessions else []
+
+
+def free_clone(conn: Connection, *, timeout: float) -> list[str]:
+    """Kill the client sessions that hold a lock on a CLONE's recipient. Return their accounts. Raises MySQLError."""
+    return _end(conn, _OF_A_CLONE, timeout)
 
 
 def _end(conn: Connection, blocking: str, timeout: float, *, only_queries: bool = False) -> list[str]:

@@ -16,7 +16,9 @@ from raftctl.mysql.errors import ConnectionLost, NotVerified
 from raftctl.mysql.replication import Source, end_replication
 
 _RESTART_FAILED = 3707  # ER_RESTART_SERVER_FAILED: cloned, but nothing restarts mysqld
+_XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account without XA_RECOVER_ADMIN
 _STATEMENT_SECONDS = 5.0
+DROP_DATA = "DROP DATA"  # the first stage
 
 
 class AfterClone(enum.Enum):
@@ -107,6 +109,30 @@ def clone_progress(conn: Connection) -> CloneProgress | None:
         error=rows[-1]["error"],
         began=rows[-1]["began"] or "",
     )
+
+
+def discard_prepared_xa(conn: Connection) -> int:
+    """Roll back the prepared XA transactions, but only while a CLONE drops this server's data. Return their number.
+
+    Their locks block the CLONE for ever, and survive a restart. Nothing is decided for the application: the donor
+    keeps its prepared transactions, and the copy has them again. Raises MySQLError. Do not use `conn` afterwards."""
+    progress = clone_progress(conn)
+    if progress is None or (progress.state, progress.stage) != ("In Progress", DROP_DATA):
+        return 0
+    try:
+        prepared = conn.query("XA RECOVER CONVERT XID")
+    except MySQLError as error:
+        if error.code != _XA_REFUSED:
+            raise
+        raise MySQLError(
+            "cannot look for prepared XA transactions, which block a CLONE: raftctl's account lacks XA_RECOVER_ADMIN."
+            " `raftctl bootstrap` grants it, if it can log in with the DBA's account"
+        ) from None
+    conn.execute("SET SESSION sql_log_bin = 0")
+    for row in prepared:
+        xid, length = bytes.fromhex(row["data"].removeprefix("0x")), row["gtrid_length"]
+        conn.execute(f"XA ROLLBACK X'{xid[:length].hex()}', X'{xid[length:].hex()}', {row['formatID']:d}")
+    return len(prepared)
 
 
 def was_refused(conn: Connection) -> bool:

@@ -17,13 +17,15 @@ import msgspec
 
 from raftctl.member_files import clone_mark
 from raftctl.member_files.clone_mark import Mark
-from raftctl.mysql.clone import CloneProgress
+from raftctl.mysql.clone import DROP_DATA, CloneProgress
 
-STALL_SECONDS: Final = 60.0  # limit for no progress in a copying stage: the donor's host may be down
+STALL_SECONDS: Final = 60.0  # limit for no progress in a stage that needs the donor: its host may be down
 STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data and syncing new data can take long
+BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this server
 RETRY_SECONDS: Final = 5.0  # doubles after each failed attempt
 RETRY_SECONDS_MAX: Final = 300.0
-_COPYING: Final = frozenset({"FILE COPY", "PAGE COPY", "REDO COPY"})  # the stages that need the donor
+_CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
+_WITH_DONOR: Final = frozenset({_CONNECT, "FILE COPY", "PAGE COPY", "REDO COPY"})
 
 
 class Copy(enum.Enum):
@@ -50,6 +52,7 @@ class CloneWatch:
         self.not_before = 0.0
         self._attempts = 0
         self._adopted = False  # an earlier process of the controller began the running CLONE
+        self._sent = False  # before that, the transactions that only this member has are being saved
         self._progress: CloneProgress | None = None
         self._progress_at = 0.0
         self._mark = clone_mark.load(directory)
@@ -76,7 +79,7 @@ class CloneWatch:
         self.donor, self.why, self.began = donor, why, now
         if self.is_marked:
             self._save(Mark(donor))
-        self.running = True
+        self.running, self._sent = True, False
         self._attempts += 1
         self.failed(now)
         self._progress, self._progress_at = None, now
@@ -89,7 +92,7 @@ class CloneWatch:
         if self._adopted:
             self.running = self._adopted = runs
         elif runs and not self.running and (mark := self._load()):
-            self.running = self._adopted = True
+            self.running = self._adopted = self._sent = True
             if not self.donor:
                 self.donor, self.why, self.began = mark.donor, "the controller has restarted meanwhile", now
             self._progress, self._progress_at = None, now
@@ -104,6 +107,7 @@ class CloneWatch:
         `before`: the start time of the previous CLONE. raftctl uses it to ignore the result of that CLONE."""
         mark = self._load() or Mark(self.donor)
         self._save(msgspec.structs.replace(mark, before=before, starts=0))
+        self._sent = True
 
     def state(self, progress: CloneProgress | None, *, sound: bool | None) -> Copy:
         """Return the state of the data that the last CLONE has left on this mysqld.
@@ -128,10 +132,21 @@ class CloneWatch:
             return ""
         if primary not in ("", self.donor):
             return f"{primary} is the primary now"
-        if progress != self._progress:
+        if not self._sent:
+            self._progress_at = now
+        elif progress is not None and progress.state == "In Progress" and progress != self._progress:
             self._progress, self._progress_at = progress, now
-        if progress is None or progress.state != "In Progress":
-            return ""  # the transactions that only this member has are still being saved
-        limit = STALL_SECONDS if progress.stage in _COPYING else STALL_SECONDS_LOCAL
-        stalled = now - self._progress_at >= limit
-        return f"no progress for {limit:g} s in the stage {progress.stage}" if stalled else ""
+        limit = STALL_SECONDS if self._stage in _WITH_DONOR else STALL_SECONDS_LOCAL
+        return f"no progress for {limit:g} s in the stage {self._stage}" if self.stalled_seconds(now) >= limit else ""
+
+    @property
+    def _stage(self) -> str:
+        return self._progress.stage if self._progress else _CONNECT
+
+    def stalled_seconds(self, now: float) -> float:
+        """Return how long the running CLONE has made no progress, as far as `is_futile` has seen."""
+        return now - self._progress_at if self.running and self._sent else 0.0
+
+    def may_be_blocked(self, now: float) -> bool:
+        """Whether the CLONE may be waiting for a lock on this server."""
+        return self._stage in (_CONNECT, DROP_DATA) and self.stalled_seconds(now) >= BLOCKED_SECONDS

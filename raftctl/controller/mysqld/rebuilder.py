@@ -9,25 +9,32 @@ import dataclasses
 import logging
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
+from raftctl.controller.mysqld.clone_watch import BLOCKED_SECONDS, CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog import BinlogError
-from raftctl.mysql.clone import CloneProgress
+from raftctl.mysql.blockers import free_clone
+from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.clone import CloneProgress, discard_prepared_xa
 from raftctl.mysql.errors import NotVerified
 from raftctl.planner import actions as do
 from raftctl.planner.memory import ProbeResult
 
 logger = logging.getLogger(__name__)
 
+T = TypeVar("T")
+
 _MIB: Final = 20  # bytes >> 20 are MiB
+FREE_SECONDS: Final = 2.0  # for each statement that ends what blocks a CLONE
+STALL_STEP_SECONDS: Final = 10  # the note counts a stall in such steps, because each new note is reported at once
 
 
 @dataclasses.dataclass(kw_only=True)
@@ -46,6 +53,9 @@ class Rebuilder:
     verdict: Callable[[str, int], bool | None]
     ended: Callable[[str], None]
     _task: asyncio.Task[None] | None = dataclasses.field(default=None, init=False)  # keeps the task alive
+    _aborted: str | None = dataclasses.field(default=None, init=False)  # why mysqld was killed during this attempt
+    _blocked: str | None = dataclasses.field(default=None, init=False)  # why blockers could not be ended
+    _freed_at: float = dataclasses.field(default=float("-inf"), init=False)
 
     @property
     def running(self) -> bool:
@@ -64,6 +74,7 @@ class Rebuilder:
             self.clone_watch.failed(now)
             self.ended(f"CLONE from {action.donor}: {error}")
             return False
+        self._aborted = None
         self._task = asyncio.get_running_loop().create_task(self._rebuild(action, self.context.log.state.epoch))
         return True
 
@@ -73,6 +84,8 @@ class Rebuilder:
             await self._save_lost(action.donor, epoch)
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
             await asyncio.get_running_loop().run_in_executor(self.acting, self.executor.carry_out, action)
+            if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
+                raise MySQLError(self._aborted)
         except (MySQLError, HostError, OSError) as error:
             failure = f"CLONE from {action.donor}: {error}"
             self.clone_watch.failed(self.context.clock())
@@ -141,8 +154,33 @@ class Rebuilder:
             why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
         if why:
             logger.warning("aborting the CLONE from %s: %s", clone_watch.donor, why)
+            self._aborted = f"aborted: {why}"
             await self.end_mysqld()
+            if self._task is None or self._task.done():  # an earlier process of the controller began it
+                self.ended(f"CLONE from {clone_watch.donor}: {self._aborted}")
+        elif not clone_watch.may_be_blocked(now):
+            self._blocked = None
+        elif now - self._freed_at >= BLOCKED_SECONDS:
+            await self._free(state.epoch)
         return copy
+
+    async def _free(self, epoch: int) -> None:
+        """End what blocks the CLONE on this server. The donor's sessions and transactions are never touched."""
+
+        def run(step: Callable[[Connection], T]) -> T:
+            with connect(self.context.endpoint, timeout=FREE_SECONDS) as conn:
+                return step(conn)
+
+        history, self._blocked = self.context.history, None
+        try:
+            if users := await asyncio.to_thread(run, partial(free_clone, timeout=FREE_SECONDS)):
+                history.add(Event.SESSIONS_ENDED, f"sessions of users {', '.join(users)} blocked a CLONE", epoch=epoch)
+            if count := await asyncio.to_thread(run, discard_prepared_xa):
+                why = f"{count} prepared XA transactions blocked a CLONE; the donor keeps its own, and they are copied"
+                history.add(Event.XA_DISCARDED, why, epoch=epoch, detail={"count": count})
+        except MySQLError as error:
+            self._blocked = str(error)
+        self._freed_at = self.context.clock()
 
     def _is_awaited(self, state: ClusterState) -> bool:
         """Whether the MySQL group is down, and needs this member's GTIDs to start again."""
@@ -158,7 +196,14 @@ class Rebuilder:
 
     def note(self, progress: CloneProgress | None) -> str:
         """Describe the progress of the CLONE in one line. Return "" if nothing is being copied."""
-        if not self.running or progress is None or not progress.bytes_estimated:
+        if not self.running:
             return ""
-        percent = 100 * progress.bytes_done // progress.bytes_estimated
-        return f"CLONE: {progress.stage.lower()}, {percent} % of {progress.bytes_estimated >> _MIB} MiB"
+        parts = []
+        if progress is not None and progress.state == "In Progress":
+            parts.append(progress.stage.lower())
+            if total := progress.bytes_estimated:
+                parts.append(f"{100 * progress.bytes_done // total} % of {total >> _MIB} MiB")
+        if steps := int(self.clone_watch.stalled_seconds(self.context.clock()) // STALL_STEP_SECONDS):
+            parts.append(f"no progress for {steps * STALL_STEP_SECONDS} s")
+            parts += [self._blocked] if self._blocked else []
+        return f"CLONE: {', '.join(parts)}" if parts else ""

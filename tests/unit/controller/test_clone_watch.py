@@ -153,7 +153,8 @@ def test_local_stages_have_a_longer_limit(stage: str, tmp_path: Path) -> None:
 
 
 def test_saving_transactions_before_the_clone_has_no_limit(tmp_path: Path) -> None:
-    rebuilding = begun(tmp_path)
+    rebuilding = CloneWatch(tmp_path)
+    rebuilding.begin(donor="db1", why="test", now=0.0)
     for earlier in (None, COMPLETED):
         assert not rebuilding.is_futile("db1", earlier, 1.0)
         assert not rebuilding.is_futile("db1", earlier, 1.0 + STALL_SECONDS_LOCAL)
@@ -167,3 +168,28 @@ def test_an_unreadable_mark_keeps_its_last_state(tmp_path: Path) -> None:
     assert marked.is_marked
     assert marked.state(COMPLETED, sound=None) is Copy.INCOMPLETE
     assert unmarked.state(COMPLETED, sound=None) is Copy.NONE
+
+
+@pytest.mark.parametrize("shown", [None, progress(state="Completed", began=EARLIER)], ids=["first", "later"])
+def test_a_clone_that_never_begins_is_futile(tmp_path: Path, shown: CloneProgress | None) -> None:
+    rebuilding = CloneWatch(tmp_path)
+    rebuilding.begin(donor="db1", why="test", now=0.0)
+    assert not rebuilding.is_futile("db1", shown, 1000.0), "saving transactions may take long"
+    assert not rebuilding.may_be_blocked(1000.0)
+    rebuilding.sending(EARLIER)
+    assert not rebuilding.is_futile("db1", shown, 1000.0 + STALL_SECONDS - 1)
+    assert rebuilding.is_futile("db1", shown, 1000.0 + STALL_SECONDS)
+
+
+def test_a_late_answer_is_no_progress(tmp_path: Path) -> None:
+    rebuilding = begun(tmp_path)
+    assert not rebuilding.is_futile("db1", progress(), 1.0)
+    assert not rebuilding.is_futile("db1", None, 30.0)
+    assert rebuilding.is_futile("db1", progress(), 1.0 + STALL_SECONDS)
+
+
+@pytest.mark.parametrize(("stage", "blocked"), [("DROP DATA", True), ("FILE COPY", False)])
+def test_only_the_first_stage_waits_for_locks(tmp_path: Path, stage: str, blocked: bool) -> None:
+    rebuilding = begun(tmp_path)
+    rebuilding.is_futile("db1", progress(stage=stage), 1.0)
+    assert (rebuilding.may_be_blocked(1.1), rebuilding.may_be_blocked(5.0)) == (False, blocked)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,7 +17,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.messages import AskMember, decode
-from raftctl.controller.mysqld.clone_watch import CloneWatch
+from raftctl.controller.mysqld.clone_watch import STALL_SECONDS, CloneWatch
 from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.mysql.binlog import BinlogError, Unreadable
 from raftctl.mysql.saved import Saved
@@ -153,6 +154,43 @@ async def test_a_lost_mysql_group_does_not_wait_for_the_end_of_a_clone(
         )
         await rebuilder.watch(ProbeResult(1), None, state, confirmed=confirmed)
     assert bool(killed) == ended
+
+
+async def test_an_aborted_clone_ends_with_its_reason_and_is_not_repeated_at_once(tmp_path: Path) -> None:
+    now, sent, killed = [0.0], threading.Event(), threading.Event()
+    clone_watch, state = CloneWatch(tmp_path), a_state()
+
+    class Hanging(Executor):
+        def carry_out(self, _: do.Action) -> None:
+            clone_watch.sending("")
+            sent.set()
+            killed.wait(30)
+
+    async def held_by(*_: object, **__: object) -> GTIDSet:
+        return gtids("A:1-200,B:1-3")
+
+    log = SimpleNamespace(state=state)
+    context: Any = SimpleNamespace(me="db2", clock=lambda: now[0], log=log, held_by=held_by)
+    context.history = History("db2", ClusterLog())
+    executor: Any = Hanging(saved="", left="")
+    ended: asyncio.Queue[str] = asyncio.Queue()
+    with ThreadPoolExecutor(2) as threads:
+        rebuilder = Rebuilder(
+            context=context,
+            clone_watch=clone_watch,
+            executor=executor,
+            acting=threads,
+            killing=threads,
+            kill=killed.set,
+            verdict=lambda *_: None,
+            ended=ended.put_nowait,
+        )
+        assert rebuilder.begin(do.Rebuild("db1", "test"))
+        assert await asyncio.to_thread(sent.wait, 30)
+        now[0] = STALL_SECONDS
+        await rebuilder.watch(ProbeResult(1), None, state, confirmed=True)
+        assert "no progress" in await asyncio.wait_for(ended.get(), 30)
+        assert not rebuilder.begin(do.Rebuild("db1", "test"))
 
 
 async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: Any = None) -> str:
