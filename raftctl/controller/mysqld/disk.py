@@ -9,7 +9,9 @@ While other processes write, the test write runs without fsync, so that it does 
 A full disk is treated as stalled, because commits wait for free space without a time limit
 (https://dev.mysql.com/doc/refman/8.4/en/full-disk.html).
 
-ZFS, btrfs and NFS have no write counter and may report wrong free space. There, only a "disk full" error counts."""
+ZFS, btrfs and NFS have no write counter. There, mysqld's completed transactions stand in for it. That says less about
+a busy disk, so a test write must hang for longer. These file systems may also report wrong free space, so only a
+"disk full" error counts."""
 
 from __future__ import annotations
 
@@ -28,6 +30,7 @@ logger = logging.getLogger(__name__)
 
 PROBE_INTERVAL_SECONDS: Final = 1.0  # between two test writes
 GAP_SECONDS_MAX: Final = 1.0  # a longer gap between two checks means that this process was paused
+UNCOUNTED_SECONDS: Final = 15.0  # without a write counter, a shorter wait is not reported
 FULL_BYTES: Final = 1 << 20  # with less free space, the next transactions do not fit
 _WRITES_COMPLETED: Final = 4
 _FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -70,14 +73,16 @@ class DiskWatch:
     def __post_init__(self) -> None:
         self._writing: threading.Thread | None = None
         self._device: int | None = None
-        self._count: int | None = None
+        self._count: object = None
         self._completed_before: dict[int, int | None] = {}  # each device's write counter at the last test write
         self._checked = self._began = self.clock() - PROBE_INTERVAL_SECONDS
         self._waited = 0.0
         self.full: Path | None = None
 
-    def check(self, directories: Iterable[Path]) -> float:
-        """Return for how many seconds a disk has been stalled or full. Never blocks."""
+    def check(self, directories: Iterable[Path], *, executed: object = None) -> float:
+        """Return for how many seconds a disk has been stalled or full. Never blocks.
+
+        `executed` is mysqld's GTID set, None if mysqld does not answer."""
         now, since = self.clock(), self._checked
         self._checked = now
         if self._writing is None or not self._writing.is_alive():
@@ -90,10 +95,12 @@ class DiskWatch:
                 self._writing.start()
             return self._waited
         count = None if self._device is None else self.completed(self._device)
-        progress = (count is None or count != self._count) and self.full is None
+        mark = count if count is not None else executed or self._count
+        progress = mark != self._count and self.full is None
         self._waited = 0.0 if progress else self._waited + min(now - since, GAP_SECONDS_MAX)
-        self._count = count
-        return self._waited
+        self._count = mark
+        is_certain = count is not None or self.full is not None or self._waited >= UNCOUNTED_SECONDS
+        return self._waited if is_certain else 0.0
 
     def _probe(self, directories: tuple[Path, ...]) -> None:
         full = None

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.mysqld.disk import DiskWatch, write_block
+from raftctl.controller.mysqld.disk import UNCOUNTED_SECONDS, DiskWatch, write_block
 from tests.support.waiting import wait_until
 
 
@@ -34,9 +34,9 @@ class Disk:
         self.writing.set()
         self.may_return.wait()
 
-    def check(self, *, after: float = 0.5) -> float:
+    def check(self, *, after: float = 0.5, executed: object = None) -> float:
         self.now += after
-        return self.watch.check([Path("/")])
+        return self.watch.check([Path("/")], executed=executed)
 
     def begin(self) -> None:
         """Start a write that does not return."""
@@ -65,10 +65,18 @@ def test_a_busy_disk_is_not_stalled(disk: Disk) -> None:
         assert disk.check() == 0
 
 
-def test_a_device_without_counters_is_ignored(disk: Disk) -> None:
+@pytest.mark.parametrize("executed", ["A:1-5", None], ids=["mysqld answers", "it does not"])
+def test_a_device_without_counters_is_stalled_after_a_longer_time(disk: Disk, executed: str | None) -> None:
     disk.completed = None
     disk.begin()
-    assert [disk.check() for _ in range(20)] == [0.0] * 20
+    assert [disk.check(executed=executed) for _ in range(20)] == [0.0] * 20
+    assert max(disk.check(executed=executed) for _ in range(20)) >= UNCOUNTED_SECONDS
+
+
+def test_a_device_without_counters_is_only_busy_while_mysqld_commits(disk: Disk) -> None:
+    disk.completed = None
+    disk.begin()
+    assert {disk.check(executed=f"A:1-{1 + n // 20}") for n in range(200)} == {0.0}
 
 
 def test_a_long_time_between_two_checks_counts_little(disk: Disk) -> None:
