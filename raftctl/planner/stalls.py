@@ -29,8 +29,10 @@ class StalledCommits:
     def __init__(self) -> None:
         self._owned = GTIDSet()
         self._since: float | None = None
+        self._began = 0.0
         self._patience = FLUSH_AFTER_SECONDS
         self._clients = 0
+        self.seconds = 0.0  # how long the same commits had been waiting at the last observation
         self.replica_connected = False  # an additional replica has connected while commits were waiting
 
     def note(self, seen: MySQLObservation | None, now: float) -> None:
@@ -39,9 +41,9 @@ class StalledCommits:
         self.replica_connected = bool(waiting) and (self.replica_connected or clients > max(self._clients, 1))
         self._clients = clients
         if not waiting or self._since is None or not self._owned <= waiting:
-            self._patience = FLUSH_AFTER_SECONDS
+            self._patience, self._began = FLUSH_AFTER_SECONDS, now
             self._since = now if waiting else None
-        self._owned = waiting
+        self._owned, self.seconds = waiting, now - self._began
 
     def is_due(self, now: float) -> bool:
         return self._since is not None and now - self._since >= self._patience

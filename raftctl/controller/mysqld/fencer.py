@@ -16,9 +16,11 @@ RETRY_SECONDS: Final = 1.0
 
 
 class Fencer:
-    """Fences this host's mysqld. Calls `ended` after each attempt."""
+    """Fences this host's mysqld. Calls `ended` after each attempt, with its reason and its error, if any."""
 
-    def __init__(self, escalation: FencingEscalation, history: History, *, ended: Callable[[], None]) -> None:
+    def __init__(
+        self, escalation: FencingEscalation, history: History, *, ended: Callable[[str, str | None], None]
+    ) -> None:
         self._escalation = escalation
         self._history = history
         self._ended = ended
@@ -43,16 +45,18 @@ class Fencer:
         await asyncio.get_running_loop().run_in_executor(self._escalation.executor, self._escalation.prepare)
 
     async def _run(self, why: str) -> bool:
+        error = None
         try:
             result = await asyncio.get_running_loop().run_in_executor(self._escalation.executor, self._escalation.run)
             logger.warning("%s", result)
+            error = result.error
             self._failures = 0 if result.fenced else self._failures + 1
             if belongs_in_history(self._failures):
-                why = f"{why}; {self._failures} attempts failed" if self._failures > 1 else why
-                self._history.add(result.kind, why, detail=result.detail(by="controller"))
+                text = f"{why}; {self._failures} attempts failed" if self._failures > 1 else why
+                self._history.add(result.kind, text, detail=result.detail(by="controller"))
             if not result.fenced:
                 await asyncio.sleep(RETRY_SECONDS)
             return result.fenced
         finally:
             self._running = None
-            self._ended()
+            self._ended(why, error)
