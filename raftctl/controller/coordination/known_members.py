@@ -22,6 +22,7 @@ from raftctl.durable_file import write_durably
 from raftctl.formats import from_stored, to_stored
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address
+from raftctl.tls import Subject
 
 logger = logging.getLogger(__name__)
 
@@ -55,6 +56,13 @@ class MembersFile:
                 logger.warning("%s is damaged: %s", self._path, why)
                 return None
         return member_list
+
+    def saved_at(self) -> float | None:
+        """Return when the list was saved, in seconds since 1970. None if there is none. Raises OSError."""
+        try:
+            return self._path.stat().st_mtime
+        except FileNotFoundError:
+            return None
 
     def save(self, member_list: MemberList) -> None:
         """Save the list. A failure is only logged, because the file is rarely needed."""
@@ -120,6 +128,30 @@ class KnownMembers:
             self._saved = MemberList(state.member_changes, state.members, self._incarnation)
             self._saving.submit(self._file.save, self._saved)
             self.use(self._saved)
+
+    @property
+    def offered(self) -> MemberList:
+        """The list with which this host introduces itself (`introductions`)."""
+        return msgspec.structs.replace(self.newest, incarnation=self._incarnation)
+
+    def introduced(self, member_list: MemberList, *, me: Subject, sender: Subject, issued_at: float) -> bool:
+        """Use the list of a host that was added while this one was off. Return False if the list is refused.
+
+        `issued_at`: when the sender's certificate was issued. Call this only while there is no leader."""
+        listed = {Subject(name, member.uid) for name, member in member_list.members.items()}
+        is_newer = member_list.incarnation == self._incarnation and member_list.number > self.newest.number
+        if not is_newer or not {me, sender} <= listed or any(map(what_is_wrong, member_list.members.values())):
+            return False
+        try:
+            saved_at = self._file.saved_at()
+        except OSError:
+            return False
+        # A host that was added may have predecessors, but only its first saved list shows since when they are gone.
+        if bool(me.uid) if saved_at is None else issued_at <= saved_at:
+            return False
+        logger.warning("%s was added while this host was away; using its list of members", sender.name)
+        self.use(member_list)
+        return True
 
     def use(self, member_list: MemberList) -> None:
         """Connect to the members of this list, if it is newer."""

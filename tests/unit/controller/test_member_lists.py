@@ -5,23 +5,27 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
+import os
 import threading
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import msgspec
 import pytest
+from aiohttp.test_utils import TestServer
 
 from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_node
 from raftctl.cluster.codec import pack
 from raftctl.cluster.state import ClusterState, Member, MemberRole
-from raftctl.controller.coordination import known_members
+from raftctl.controller.api.routes import Api
+from raftctl.controller.coordination import introductions, known_members
 from raftctl.controller.coordination.known_members import FILE, MemberList, MembersFile
 from raftctl.controller.node import Node
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import Secrets
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
+from raftctl.tls import Subject
 from tests.support.bootstrap_builders import configuration
 
 NOW = dt.datetime.now(dt.UTC)
@@ -37,10 +41,10 @@ def witnesses(*names: str) -> dict[str, Member]:
     }
 
 
-def controller(directory: Path, name: str, peers: dict[str, Member]) -> Node:
+def controller(directory: Path, name: str, peers: dict[str, Member], *, joins: bool = False) -> Node:
     """Create the controller of the witness `name`."""
     directory.mkdir(exist_ok=True)
-    pair = issue_node(AUTHORITY, name, "127.0.0.1", now=NOW)
+    pair = issue_node(AUTHORITY, name, "127.0.0.1", now=NOW, uid=peers[name].uid)
     files = {"ca": AUTHORITY.certificate, "cert": pair.certificate, "key": pair.key}
     for kind, data in files.items():
         (directory / kind).write_bytes(data)
@@ -49,6 +53,7 @@ def controller(directory: Path, name: str, peers: dict[str, Member]) -> Node:
         "node": name,
         "directory": str(directory),
         "peers": peers,
+        "joins": joins,
         "raft": msgspec.structs.replace(config.raft, listen=peers[name].raft, election_timeout=0.5),
         "api": msgspec.structs.replace(config.api, **{kind: str(directory / kind) for kind in files}),
     }
@@ -151,3 +156,58 @@ async def test_a_list_of_an_earlier_incarnation_replaces_no_other(tmp_path: Path
     async with running(*nodes):
         await until(lambda: nodes[1].members == now.members)
     assert nodes[0].members == now.members
+
+
+def replaced() -> tuple[dict[str, Member], dict[str, Member]]:
+    """Return the members before and after w4 has replaced w3."""
+    everybody = witnesses("w1", "w2", "w3", "w4")
+    everybody["w4"] = msgspec.structs.replace(everybody["w4"], uid="0123456789abcdef")
+    return {n: everybody[n] for n in ("w1", "w2", "w3")}, {n: everybody[n] for n in ("w1", "w2", "w4")}
+
+
+def save_list(directory: Path, member_list: MemberList, *, at: float) -> None:
+    directory.mkdir(exist_ok=True)
+    MembersFile(directory).save(member_list)
+    os.utime(directory / FILE, (at, at))
+
+
+async def test_a_new_host_introduces_itself_to_one_that_was_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(introductions, "PAUSE_SECONDS", 0.05)
+    before, after = replaced()
+    save_list(tmp_path / "w1", MemberList(1, before), at=NOW.timestamp() - 60)
+    was_off = controller(tmp_path / "w1", "w1", before)
+    api = TestServer(Api(was_off).application(), scheme="https")
+    await api.start_server(ssl=was_off.certificates.contexts.api)
+    after["w1"] = msgspec.structs.replace(after["w1"], api=f"127.0.0.1:{api.port}")
+    save_list(tmp_path / "w4", MemberList(3, after), at=NOW.timestamp())
+    new = controller(tmp_path / "w4", "w4", after, joins=True)
+    try:
+        async with running(was_off, new):
+            await until(lambda: was_off.started and "w4" in was_off.raft.status().connected)
+    finally:
+        await api.close()
+    assert was_off.members == after
+
+
+@pytest.mark.parametrize(
+    ("issued_at", "number", "incarnation", "uid", "accepted"),
+    [
+        (1001.0, 3, 1, "0123456789abcdef", True),
+        (999.0, 3, 1, "0123456789abcdef", False),
+        (1001.0, 1, 1, "0123456789abcdef", False),
+        (1001.0, 3, 2, "0123456789abcdef", False),
+        (1001.0, 3, 1, "fedcba9876543210", False),
+    ],
+    ids=["added meanwhile", "removed earlier", "an old list", "another incarnation", "not in its own list"],
+)
+async def test_who_may_introduce_itself(
+    tmp_path: Path, issued_at: float, number: int, incarnation: int, uid: str, accepted: bool
+) -> None:
+    before, after = replaced()
+    save_list(tmp_path, MemberList(1, before), at=1000.0)
+    known = controller(tmp_path, "w1", before).known
+    offered = MemberList(number, after, incarnation)
+    assert known.introduced(offered, me=Subject("w1"), sender=Subject("w4", uid), issued_at=issued_at) == accepted
+    assert known.members == (after if accepted else before)
