@@ -90,6 +90,7 @@ class Event(enum.StrEnum):
     EVENTS_ENABLED = "scheduled-events-enabled", Severity.INFO
     EVENTS_NOT_ENABLED = "scheduled-events-not-enabled", Severity.WARNING
     REBUILD_STARTED = "rebuild-started", Severity.WARNING
+    XA_DISCARDED = "xa-discarded", Severity.INFO
     REBUILT = "rebuilt", Severity.INFO
     WATCHDOG_DOWN = "watchdog-down", Severity.CRITICAL
     WATCHDOG_RESTARTED = "watchdog-restarted", Severity.WARNING

@@ -35,7 +35,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `damage`: InnoDB's message about damaged data, "" if none.
     `saved`: raftctl saves transactions to a file before it removes them. This is the newest such file, "" if none.
     `needs_rebuild`: why only a CLONE can repair this server, else "". Only members of the sync set report this.
-    `incomplete`: a CLONE started here but did not finish. Treat the server as empty, whatever `observation` says."""
+    `incomplete`: a CLONE started here but did not finish. Treat the server as empty, whatever `observation` says.
+    `commits_wait_seconds`: how long the same commits have been waiting for an acknowledgement."""
 
     state: MySQLState
     observation: MySQLObservation | None = None
@@ -48,6 +49,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     needs_rebuild: str = ""
     incomplete: bool = False
     harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`); never in `errant`
+    commits_wait_seconds: float = 0.0
 
     @property
     def disk_stalled(self) -> bool:

@@ -130,6 +130,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     group: GroupView | None = None  # engine `group`: this server's view of its group
     uptime_seconds: int = 0
     restart_pending: tuple[str, ...] = ()  # settings that mysqld gets only at its next start
+    gtid_reserved: GTIDSet = GTIDSet()  # idle sessions have set gtid_next to these; they are not in `gtid_owned`
 
     @property
     def holds(self) -> GTIDSet:

@@ -19,6 +19,7 @@ from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.errors import UNKNOWN_SYSTEM_VARIABLE
+from raftctl.mysql.gtid_owners import owned_by
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.readers import DUMP_THREADS, dump_thread
 
@@ -29,6 +30,9 @@ from raftctl.mysql.readers import DUMP_THREADS, dump_thread
 _CHANNEL = """
 SELECT JSON_OBJECT(
          'gtid_owned', @@GLOBAL.gtid_owned,
+         'idle_owners', IF(@@GLOBAL.gtid_owned = '', NULL, (
+           SELECT GROUP_CONCAT(ID) FROM performance_schema.processlist
+           WHERE COMMAND = 'Sleep' AND USER <> 'system user' AND LOCATE(CONCAT('#', ID), @@GLOBAL.gtid_owned))),
          'now_s', UNIX_TIMESTAMP(NOW(6)),
          'uptime_s', one_row.VARIABLE_VALUE,
          'source_host', source.HOST,
@@ -147,6 +151,9 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
     executed = GTIDSet.parse(settings["gtid_executed"])
     received = GTIDSet.parse(channel_rows[0]["gtid_received"] or "")
     threads = [dump_thread(row["id"], row["value"], row["host"]) for row in status_rows if row["name"] == "dump thread"]
+    # A session that was idle during the first query has nothing in the binary log that the second one misses.
+    idle = {int(session) for session in (channel_rows[0].get("idle_owners") or "").split(",") if session}
+    reserved = owned_by(channel_rows[0]["gtid_owned"], idle) if idle else GTIDSet()
     return MySQLObservation(
         server_uuid=settings["server_uuid"],
         server_id=settings["server_id"],
@@ -154,7 +161,8 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
         read_only=bool(settings["read_only"]),
         super_read_only=bool(settings["super_read_only"]),
         offline_mode=bool(settings["offline_mode"]),
-        gtid_owned=parse_owned(channel_rows[0]["gtid_owned"]),
+        gtid_owned=parse_owned(channel_rows[0]["gtid_owned"]) - reserved,
+        gtid_reserved=reserved - executed,
         gtid_executed=executed,
         gtid_purged=GTIDSet.parse(settings["gtid_purged"]),
         gtid_received=received,

@@ -63,6 +63,10 @@ class FreeWriters(Action, frozen=True):
     These are sessions that hold table locks, and statements that wait for such a lock or for another transaction."""
 
 
+class FreeGTIDs(Action, frozen=True):
+    """End the idle client sessions that have set `gtid_next`, because the applier waits for such a GTID."""
+
+
 class EndQueries(Action, frozen=True):
     """Kill client statements that use a table, because they block StopWriting."""
 
@@ -257,6 +261,7 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     FreeApplier: "kill the sessions that block replication",
     FreeAccounts: "kill the sessions that block account changes",
     FreeWriters: "kill the sessions that block super_read_only",
+    FreeGTIDs: "kill the idle sessions that have set gtid_next",
     EndQueries: "kill the queries that block super_read_only",
     ForgetSource: "remove the replication channel",
     AskPrimary: "read the primary's GTID set",

@@ -23,11 +23,13 @@ from raftctl.planner.actions import (
     EnableWrites,
     Fence,
     FlushPendingAcks,
+    FreeGTIDs,
     JoinGroup,
     LeaveGroup,
     Rebuild,
     StartApplier,
 )
+from raftctl.planner.backoff import ActionBackoff
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.harmless import Findings, amend
 from raftctl.planner.outside_acks import OutsideAcks
@@ -113,6 +115,7 @@ class Memory:
         self._accounts_at = now
         self._opened_at = float("-inf")
         self._pace = Pace()
+        self._backoff = ActionBackoff()
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
         self._slow_group = slow_group()
@@ -145,12 +148,16 @@ class Memory:
         ):
             detector.note(seen, now)
         self._stalled_group.note(seen if known.disk_waits_seconds < DISK_WAITS_SECONDS else None, now)
+        self._backoff.note(state.version, now)
         context = self._context(state, known, now)
         plan, rules = LocalPlan(note=probe.error), self._rules(state.engine)
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
             plan = rules.decide_local(state, self._me, seen, context)
             plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
+            applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
+            if applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds:
+                plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
         elif probe.state is MySQLState.UNRESPONSIVE:
             plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
         if seen is not None and not plan.actions:
@@ -227,8 +234,13 @@ class Memory:
             killed=known.killed,
             has_outside_acks=self.outside_acks.are_about(now),
             mysql=self._facts(state, probe, plan, known),
-            note=self._error(plan) or known.note or plan.note,
+            note=self._note(plan, known),
         )
+
+    def _note(self, plan: LocalPlan, known: Circumstances) -> str:
+        if known.rebuilding and known.note and self._not_rebuilt:
+            return f"{known.note}; the last attempt failed: {self._not_rebuilt}"
+        return self._error(plan) or known.note or plan.note
 
     def _facts(self, state: ClusterState, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> MySQLFacts:
         seen, before = probe.observation, self.report.mysql
@@ -252,11 +264,12 @@ class Memory:
             needs_rebuild=plan.needs_rebuild,
             incomplete=known.incomplete,
             saved=known.saved,
+            commits_wait_seconds=self._commits.seconds,
         )
 
     def _error(self, plan: LocalPlan) -> str:
         waits = any(isinstance(action, Rebuild) for action in plan.actions)  # a failed rebuild may wait for an operator
-        return self.failure or (self._not_rebuilt if waits else "")
+        return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if waits else "")
 
     def rest_seconds(self, state: ClusterState, now: float) -> float:
         """Return the seconds until the next probe, if nothing triggers an earlier one."""
@@ -282,8 +295,18 @@ class Memory:
 
     # --- acting ----------------------------------------------------------------------------------------
 
+    def is_due(self, action: Action, state: ClusterState, now: float) -> bool:
+        """Whether `action` may start now. If not, it has repeated without progress, and the rest of its plan waits."""
+        mysql = self.report.mysql
+        seen = mysql.observation if mysql and mysql.state is not MySQLState.UNRESPONSIVE else None
+        if isinstance(action, Fence) and (seen is None or not seen.is_read_only):
+            return True
+        is_closed_primary = state.primary == self._me and not (seen and seen.writable)
+        return self._backoff.is_due(action, now, awaited=state.phase is not Phase.STEADY or is_closed_primary)
+
     def begins(self, action: Action, now: float) -> None:
         """Record that `action` starts now."""
+        self._backoff.begins(action, now)
         if isinstance(action, StartApplier):
             self._applier_backoff.tried(now)
         if isinstance(action, JoinGroup):
@@ -296,6 +319,7 @@ class Memory:
     def done(self, action: Action, epoch: int, now: float, answer: Answer = None) -> None:
         """Record that `action` succeeded. `epoch`: the value of `state.epoch` when it was planned."""
         self.failure, self._lock_wait = "", False
+        self._backoff.ends(action, None)
         self.proofs = self.proofs.done(action, epoch, answer)
         if isinstance(action, FlushPendingAcks):
             self._commits.acks_flushed(now)
@@ -306,6 +330,7 @@ class Memory:
     def failed(self, action: Action, error: str, *, lock_wait: bool = False) -> None:
         """Record that `action` failed. `lock_wait`: it timed out waiting for a lock."""
         self.failure, self._lock_wait = f"cannot {GOALS[type(action)]}: {error}", lock_wait
+        self._backoff.ends(action, self.failure)
         self.proofs = self.proofs.failed(action)
 
     def accounts_changed(self) -> None:

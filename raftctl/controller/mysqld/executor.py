@@ -112,7 +112,10 @@ class ActionExecutor:
                 # An abandoned session of this controller may still have sent a statement that enables writes.
                 end_own_sessions(conn, spare=self._spare(), timeout=seconds)
                 fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS)
+            case do.FreeGTIDs():
+                return tuple(blockers.free_gtids(conn, timeout=seconds))
             case do.SourceOff():
+                blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
                 semisync.source_off_if_idle(conn, timeout=seconds)
             case do.StartReceiver():
                 replication.start_receiver(conn, timeout=seconds)

@@ -97,7 +97,7 @@ class MysqldReconciler:
         self._running: do.Action | None = None
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
-        self._fencer = Fencer(self._escalation, context.history, ended=self.poke)
+        self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
 
         self._acting = ThreadPoolExecutor(1, thread_name_prefix="actions")
         authorities = AuthorityFiles(
@@ -249,7 +249,8 @@ class MysqldReconciler:
         self, known: Circumstances, probe: ProbeResult, copy: Copy, clone: CloneProgress | None
     ) -> Circumstances:
         if self._observer.files is not None:
-            self._disk_waits = self._disk.check(directories_of(self._observer.files))
+            executed = probe.observation.gtid_executed if probe.observation else None
+            self._disk_waits = self._disk.check(directories_of(self._observer.files), executed=executed)
         return msgspec.structs.replace(
             known,
             lease_valid=self._lease_valid(),
@@ -303,7 +304,10 @@ class MysqldReconciler:
         """Run the actions until one fails or is outdated. Return whether to probe again at once."""
         done = False
         for action in plan.actions:
+            if not self._memory.is_due(action, state, self._context.clock()):
+                return False
             if isinstance(action, do.Fence):
+                self._memory.begins(action, self._context.clock())
                 self._fencer.fence(action.why)
                 return True
             if isinstance(action, do.OPENING) and not self._still_justified(action, state):
@@ -349,6 +353,13 @@ class MysqldReconciler:
         if takes_over and self._last.observation:
             in_background(record_first_write(self._context, self._last.observation, state.epoch))
         return not (isinstance(action, do.WaitApplied) and answer)  # later actions need all transactions applied
+
+    def _fencing_ended(self, why: str, error: str | None) -> None:
+        if error is None:
+            self._memory.done(do.Fence(why), self._log.state.epoch, self._context.clock())
+        else:
+            self._memory.failed(do.Fence(why), error)
+        self.poke()
 
     def _rebuild_ended(self, failure: str) -> None:
         self._memory.rebuilt(failure)
@@ -433,6 +444,8 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
             return Event.ACCOUNTS_MISSING, f"{names}: created again"
         case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() if names:
             return Event.SESSIONS_ENDED, f"sessions of users {names} blocked a change of primary or of the sync set"
+        case do.FreeGTIDs() if names:
+            return Event.SESSIONS_ENDED, f"idle sessions of users {names} had set gtid_next, which blocked replication"
         case do.EndQueries() if names:
             return Event.QUERIES_ENDED, f"queries by users {names} blocked a change of primary or of the sync set"
     return None

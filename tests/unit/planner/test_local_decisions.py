@@ -723,7 +723,8 @@ def test_a_replica_whose_gtids_were_reset_is_not_promoted(executed: str, promise
 
 def test_every_action_occurs() -> None:
     used = {type(action) for case in CASES.values() for action in case.actions}
-    assert used == set(Action.__subclasses__()) - {do.GroupAction, do.CommitEmpty}  # see test_harmless.py
+    by_memory = {do.CommitEmpty, do.FreeGTIDs}  # see test_harmless.py and test_backoff.py
+    assert used == set(Action.__subclasses__()) - {do.GroupAction, *by_memory}
 
 
 def test_extra_transactions_are_reported() -> None:
