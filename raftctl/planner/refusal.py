@@ -40,6 +40,7 @@ class Reason(enum.StrEnum):
     AUTOMATIC_OFF = "automatic-off"
     STILL_HEARD = "still-heard"
     COOLDOWN = "cooldown"
+    FLAPPING = "flapping"
     NO_TARGET = "no-target"
     ALREADY_A_MEMBER = "already-a-member"
     ADDRESS_IN_USE = "address-in-use"

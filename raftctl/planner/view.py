@@ -51,7 +51,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     `version_seconds`: time since this controller applied the current version of the state.
     `failover_seconds`: time since this controller learned of the last failover. The failover may have begun earlier.
     `voters` and `learners`: Raft's configuration.
-    `lease_timeout`: the longest election timeout under which a lease that may still run was granted."""
+    `lease_timeout`: the longest election timeout under which a lease that may still run was granted.
+    `resting`: locked-out replicas that have failed too often in a row to be admitted again now."""
 
     members: dict[str, Seen]
     listening_seconds: float
@@ -60,6 +61,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     voters: tuple[str, ...] = ()
     learners: tuple[str, ...] = ()
     lease_timeout: float = 0.0
+    resting: tuple[str, ...] = ()
 
     @property
     def waited_seconds(self) -> float:

@@ -13,10 +13,13 @@ import pytest
 
 from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.mysql.client import connect
+from raftctl.mysql.errors import ConnectionLost
 from raftctl.mysql.replication import stop_replica
+from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.errant import write_errant
+from tests.support.locks import writes_held
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 
@@ -56,6 +59,23 @@ def test_a_replica_is_lost(stage: Stage) -> None:
         assert again.durability.required_acks == 1
         assert again.primary == primary
         assert writer.wait_for(20, 60)
+    stage.verify(writer)
+
+
+def test_an_account_statement_that_waits_for_the_lost_replica_does_not_stop_writes_for_minutes(stage: Stage) -> None:
+    """It blocks all logins, so mysqld is restarted. The primary must not then wait for the other host's reboot."""
+    primary = stage.healthy_primary()
+    with stage.writing() as writer:
+        with (
+            connect(stage.own_endpoint(primary), connect_timeout=10.0, timeout=60.0) as conn,
+            writes_held(stage, primary),
+        ):
+            stage.sandbox.kill(other(stage, primary), Target.HOST)
+            with pytest.raises(ConnectionLost):
+                conn.execute("CREATE USER late")
+        assert writer.wait_for(20, GONE_SECONDS / 2), stage.story()
+        stage.sandbox.start(other(stage, primary), Target.HOST)
+        stage.wait_healthy()
     stage.verify(writer)
 
 

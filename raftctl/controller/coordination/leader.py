@@ -10,12 +10,12 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import AnyCommand, ChangeSettings, LearnCertificate, Record
+from raftctl.cluster.commands import AnyCommand, ChangeSettings, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, Outlook
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
-from raftctl.cluster.state import ClusterState, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
 from raftctl.cluster.timers import with_times
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -23,6 +23,7 @@ from raftctl.controller.coordination.messages import LeaseGrant, MemberRequest, 
 from raftctl.controller.coordination.operations import OperationResult, refused, rejected
 from raftctl.controller.coordination.settings import SettingsChanger
 from raftctl.controller.process.tasks import wait_for
+from raftctl.planner.backoff import ReadmissionBackoff
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import may_be_granted
 from raftctl.planner.outlook import outlook
@@ -77,6 +78,12 @@ class Leader:
         self._settings = SettingsChanger(log)
         self._outlook: tuple[ClusterState, float, Outlook] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
+        self._readmissions = ReadmissionBackoff()
+        log.listen(self._state_changed)
+
+    def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
+        for member in set(before.locked) - set(after.locked):  # also after `raftctl member rejoin`
+            self._readmissions.admitted(member, after.epoch, self._clock())
 
     def lead(self, leads: bool) -> None:
         """Start or stop making decisions. `leads`: whether this node is now the Raft leader."""
@@ -192,8 +199,9 @@ class Leader:
                 await self._raft.read_index(READ_SECONDS)
                 self._current = self._leads
             state, view = self._log.state, self.view()
-            verdict = rules_for(state.engine).decide(state, view)
-            await self._record_refusals(verdict.refusals)
+            resting = self._readmissions.resting(state.epoch, self._clock())
+            verdict = rules_for(state.engine).decide(state, msgspec.structs.replace(view, resting=tuple(resting)))
+            await self._record_refusals((*verdict.refusals, *(_rests(m, n) for m, n in resting.items())))
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
             if command := verdict.command or raise_version(state, view):
@@ -207,10 +215,15 @@ class Leader:
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
 
     async def _propose(self, command: AnyCommand) -> None:
+        state, now = self._log.state, self._clock()
+        if isinstance(command, Lockout) and (number := self._readmissions.number(command.member, state.epoch, now)) > 1:
+            command = msgspec.structs.replace(command, why=f"{command.why} ({number} lockouts in a row)")
         logger.info("propose: %s", command)
         outcome = await self._log.propose(command)
         if not outcome.applied:
             logger.info("the cluster rejected the proposal (%s)", outcome.rejection)
+        elif isinstance(command, Lockout) and state.engine is Engine.SEMI_SYNC and command.member not in state.rebuilds:
+            self._readmissions.locked_out(command.member, state.epoch, now)
         self._wake.set()
 
     async def _reshape(self, wanted: Reshape) -> None:
@@ -279,6 +292,11 @@ class Leader:
         """On a new leader, wait until the committed entries of earlier leaders are applied."""
         if not self._current:
             await self._raft.read_index(READ_SECONDS)
+
+
+def _rests(member: str, lockouts: int) -> Refusal:
+    text = f"{member} was locked out {lockouts} times in a row, so it is admitted after a pause"
+    return Refusal(Reason.FLAPPING, f"{text}. `raftctl member rejoin {member}` admits it now", member)
 
 
 def _signed(record: Record, member: str) -> Record:

@@ -22,6 +22,7 @@ Change = Lockout | ShrinkSyncSet | Admit | GrowSyncSet | ChangeAcks
 
 GRACE_SECONDS = 5.0  # a replica that reconnects or restarts within this time stays in the sync set
 GONE_SECONDS = 120.0  # a host that lost power usually starts again within this time
+BLOCKED_SECONDS = 10.0  # a replica that works acknowledges a commit within this time
 
 
 def maintain(state: ClusterState, view: ClusterView) -> Change | None:
@@ -33,7 +34,8 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
         if member == state.primary:
             continue
         if member in state.locked:
-            change = _shrink(state, view, member) or admit(state, view, member)
+            rests = member in view.resting and len(able_without(state, view, member)) >= state.required_acks
+            change = _shrink(state, view, member) or (None if rests else admit(state, view, member))
         elif member in state.sync_set:
             change = _let_go(state, view, member) if is_to_go(state, member) else _lockout(state, view, member)
         else:
@@ -143,8 +145,10 @@ def _is_gone(state: ClusterState, view: ClusterView, member: str) -> bool:
     seen, source = view.members.get(member), _observation(view.report(state, state.primary))
     away = min(seen.receiving_age if seen else float("inf"), view.listening_seconds)
     # Ask the primary, because a member that the leader cannot reach may still be replicating.
-    # The answer can be late: MySQL may count a dead replica as connected for 16 minutes.
-    waits = source is not None and source.semi_sync.clients < state.source_acks
+    # MySQL may count a dead replica as connected for 16 minutes, so commits that hang are evidence too.
+    primary = view.up(state, state.primary)
+    hang = primary is not None and primary.mysql is not None and primary.mysql.commits_wait_seconds >= BLOCKED_SECONDS
+    waits = hang or (source is not None and source.semi_sync.clients < state.source_acks)
     return waits and view.up(state, member) is None and away >= GONE_SECONDS
 
 
@@ -159,13 +163,16 @@ def _may_lower(state: ClusterState, view: ClusterView) -> bool:
 def _is_left_closed(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
     """Whether a restarted primary stays read-only because its replicas are gone.
 
-    Replicas count as gone after GONE_SECONDS, which is longer than a host needs to reboot."""
+    Replicas count as gone after GONE_SECONDS, which is longer than a host needs to reboot. The wait is for a primary
+    whose disk may have lost writes in a power failure. It is short if its host has been running all the time."""
     source = _observation(report)
     if source is None or report.epoch != state.epoch or not state.required_gtids <= source.holds:
         return False
     missing = [m for m in _unlocked_replicas(state) if not receives(state, view.up(state, m))]
     away = [view.members[m].receiving_age if m in view.members else float("inf") for m in missing]
-    return source.semi_sync.clients < state.source_acks and min([view.listening_seconds, *away]) >= GONE_SECONDS
+    stayed_on = bool(away) and max(away) < view.members[state.primary].heard_seconds < float("inf")
+    patience = GRACE_SECONDS if stayed_on else GONE_SECONDS
+    return source.semi_sync.clients < state.source_acks and min([view.listening_seconds, *away]) >= patience
 
 
 def _unlocked_replicas(state: ClusterState, *, without: str = "") -> list[str]:

@@ -15,7 +15,7 @@ from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.primary import proven_acks
-from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
+from raftctl.planner.semi_sync.sync_set import GONE_SECONDS, GRACE_SECONDS
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import (
     a_change,
@@ -271,3 +271,13 @@ def test_a_primary_alone_is_not_replaced_during_a_switchover() -> None:
     promote = choose(state, view)
     assert isinstance(promote, c.Promote)
     assert (promote.target, promote.certificate) == ("db1", gtids("A:1-120"))
+
+
+@pytest.mark.parametrize(("heard", "goes_on"), [(3600.0, True), (GRACE_SECONDS - 1, False)])
+def test_a_primary_whose_host_stayed_on_does_not_wait_for_a_reboot(heard: float, goes_on: bool) -> None:
+    """Only its mysqld has restarted, for example because CREATE USER waited for the lost replica."""
+    primary = a_source(clients=0, read_only=True, super_read_only=True)
+    report, ages = a_report("db1", state=TWO, seen=primary, mysql=MySQLState.JOINING), {"db2": 2 * GRACE_SECONDS}
+    view = a_view(TWO, reports=[report], ages=ages, receiving_ages=ages)
+    view.members["db1"] = msgspec.structs.replace(view.members["db1"], heard_seconds=heard)
+    assert isinstance(decide(TWO, view).command, c.Lockout) == goes_on

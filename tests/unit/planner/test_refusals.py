@@ -156,6 +156,7 @@ def test_every_reason_is_tested() -> None:
     tested = {reason for reason, _ in (*REFUSALS.values(), *MEMBERSHIP_REFUSALS.values())}
     # raised by Raft, by the leader that a member asks, and by the engine `group`
     others = {Reason.RAFT_REFUSED, Reason.NOT_PRIMARY, Reason.NOT_SUPPORTED}
+    others.add(Reason.FLAPPING)  # raised by the leader's loop: test_leader_rounds.py
     assert tested == set(Reason) - others
 
 

@@ -17,7 +17,7 @@ from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner import actions as do
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
-from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
+from raftctl.planner.semi_sync.sync_set import BLOCKED_SECONDS, GONE_SECONDS
 from raftctl.planner.view import ClusterView
 from tests.support.leader_views import LONG
 from tests.support.planner_builders import (
@@ -152,6 +152,15 @@ def test_both_leave_together_and_the_primarys_transactions_become_the_required_g
 def acknowledges(state: ClusterState) -> MemberReport:
     """db3 acknowledges. Only this leader does not hear it."""
     return a_report("db1", state=state, seen=a_source(clients=1))
+
+
+@pytest.mark.parametrize(("waited", "locked_out"), [(BLOCKED_SECONDS, True), (1.0, False)])
+def test_hanging_commits_reveal_a_dead_replica_that_mysql_still_counts(waited: float, locked_out: bool) -> None:
+    primary = acknowledges(AFTER)
+    assert primary.mysql
+    facts = msgspec.structs.replace(primary.mysql, commits_wait_seconds=waited)
+    view = with_db3_gone(AFTER, reports=[needs_rebuild(AFTER), msgspec.structs.replace(primary, mysql=facts)])
+    assert isinstance(decide(AFTER, view).command, c.Lockout) == locked_out
 
 
 @pytest.mark.parametrize(
