@@ -56,6 +56,7 @@ OPTIONAL_PRIVILEGES = (
     "SET_ANY_DEFINER",  # the same, from 8.2
     "ALLOW_NONEXISTENT_DEFINER",
     "REFERENCES",  # see a table's engine, to judge an errant transaction; it gives no access to rows
+    "XA_RECOVER_ADMIN",  # list the prepared XA transactions that block a CLONE
 )
 REPLICATION_PRIVILEGES = ("REPLICATION SLAVE", "BACKUP_ADMIN")
 # With Group Replication, the admin account and the replication accounts need these in addition.

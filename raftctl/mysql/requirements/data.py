@@ -99,7 +99,7 @@ def _scheduled_events(server: Server, others: Others) -> str | None:
     WARN,
     "data",
     violated_if="XA RECOVER lists a transaction",
-    why="a rebuild of this member waits until they end",
+    why="they keep their locks on every member, also after a failover or a rebuild",
     fix="if they stay, end them on the primary with XA COMMIT or XA ROLLBACK",
 )
 def _prepared_xa(server: Server, _: Others) -> str | None:
