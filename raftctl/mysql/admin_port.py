@@ -30,13 +30,24 @@ def remembered(directory: str | Path) -> int:
 def mysqld_listens(directory: str | Path, port: int) -> bool:
     """Whether mysqld may be listening on this TCP port. True in case of doubt: nobody fences a dead mysqld.
 
-    A listener of another Linux user does not count. It may be a proxy on the same port at another address."""
+    A listener of another Linux user does not count, nor one at an address that mysqld did not use. It may be a proxy
+    or a second server on the same port."""
     try:
         listeners = _listeners("tcp") | _listeners("tcp6")
-        users = {user for address, user in listeners.items() if address.endswith(f":{port:04X}")}
-        return bool(users) and json.loads((Path(directory) / FILES).read_bytes())["owner"] in users
-    except (OSError, ValueError, KeyError):
+        users = {address: user for address, user in listeners.items() if address.endswith(f":{port:04X}")}
+        if not users:
+            return False
+        known = json.loads((Path(directory) / FILES).read_bytes())
+        own = {f"{_in_proc(ip)}:{port:04X}" for ip, at in known.get("listeners", ()) if at == port}
+        return any(users.get(address) == known["owner"] for address in own or users)
+    except (OSError, ValueError, KeyError, TypeError):
         return True
+
+
+def _in_proc(ip: str) -> str:
+    """Return an IP address as /proc/net/tcp and tcp6 show it. Raises OSError."""
+    packed = socket.inet_pton(socket.AF_INET6 if ":" in ip else socket.AF_INET, ip)
+    return "".join(f"{int.from_bytes(packed[at : at + 4], sys.byteorder):08X}" for at in range(0, len(packed), 4))
 
 
 def _listeners(table: str) -> dict[str, int]:

@@ -15,19 +15,24 @@ SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.log_bin_index AS binlog_index,
        COALESCE(@@GLOBAL.innodb_data_home_dir, '') AS innodb_home, @@GLOBAL.innodb_data_file_path AS innodb_files,
        @@GLOBAL.admin_address AS admin_address, @@GLOBAL.admin_port AS admin_port
 """
+_LISTENERS = """
+SELECT IP AS ip, PORT AS port FROM performance_schema.socket_instances
+WHERE EVENT_NAME = 'wait/io/socket/sql/server_tcpip_socket'
+"""
 
 
 class ServerFiles(msgspec.Struct, frozen=True):
     """The files of a server, as absolute paths.
 
     `system_tablespace` is locked while the server runs. `owner`: user id of mysqld. `admin_port`: its administrative
-    port on loopback, 0 if there is none."""
+    port on loopback, 0 if there is none. `listeners`: its IP addresses and ports, empty if unknown."""
 
     datadir: str
     binlog_index: str
     system_tablespace: str
     owner: int
     admin_port: int = 0
+    listeners: tuple[tuple[str, int], ...] = ()
 
 
 def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
@@ -46,6 +51,7 @@ def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
         system_tablespace=str(datadir / row["innodb_home"] / first),
         owner=owner,
         admin_port=row["admin_port"] if row["admin_address"] == "127.0.0.1" else 0,
+        listeners=tuple(sorted((one["ip"], one["port"]) for one in conn.query(_LISTENERS, timeout=timeout))),
     )
 
 

@@ -51,3 +51,20 @@ def test_any_listener_is_a_sign_of_life_if_mysqlds_user_is_unknown(tmp_path: Pat
         port = server.getsockname()[1]
         assert admin_port.mysqld_listens(tmp_path, port)
     assert not admin_port.mysqld_listens(tmp_path, port)
+
+
+@pytest.mark.parametrize(("own", "is_mysqld"), [("127.0.0.1", True), ("127.0.0.2", False), ("::1", False)])
+def test_another_server_of_the_same_user_is_no_sign_of_life(tmp_path: Path, own: str, is_mysqld: bool) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        files = ServerFiles("/d", "/d/i", "/d/t", owner=ME, listeners=((own, port), ("127.0.0.1", port + 1)))
+        pre_start_protocol.remember(tmp_path, files)
+        assert admin_port.mysqld_listens(tmp_path, port) == is_mysqld
+
+
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="needs IPv6")
+def test_a_listener_on_an_ipv6_address_is_found(tmp_path: Path) -> None:
+    with socket.create_server(("::1", 0), family=socket.AF_INET6) as server:
+        port = server.getsockname()[1]
+        pre_start_protocol.remember(tmp_path, ServerFiles("/d", "/d/i", "/d/t", owner=ME, listeners=(("::1", port),)))
+        assert admin_port.mysqld_listens(tmp_path, port)
