@@ -19,6 +19,7 @@ _NOT_YET_VALID: Final = 9  # OpenSSL's X509_V_ERR_* codes; these two can also re
 _HAS_EXPIRED: Final = 10
 _COMMON_NAME_MAX: Final = 64
 _CUT: Final = "..."  # no member's name ends like this
+BACKDATED_SECONDS: Final = 86400  # a certificate is valid from this long before it was issued, because clocks differ
 OPERATOR: Final = "raftctl operator"  # contains a space, so no member can have this name
 
 

@@ -29,6 +29,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.dispatch import Dispatcher
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
+from raftctl.controller.coordination.introductions import introduce
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.leader_requests import LeaderRequests
@@ -265,6 +266,10 @@ class Node:
             "leading": self.leader.run,
             "confirming the state": self._confirm,
         }
+        if self.config.joins:
+            tasks["introducing this host"] = partial(
+                introduce, self.name, self.known, self.raft, lambda: self.certificates.contexts.peers.client
+            )
         if self._secrets_file is not None:
             tasks["watching secrets"] = partial(self._secrets_file.watch, self._secrets_changed)
         if self.reconciler is not None:

@@ -17,12 +17,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from raftctl.errors import UsageError
-from raftctl.tls import OPERATOR, Subject, common_name
+from raftctl.tls import BACKDATED_SECONDS, OPERATOR, Subject, common_name
 
 _AUTHORITY_LIFE = dt.timedelta(days=20 * 365)
 _LIFE = dt.timedelta(days=10 * 365)
 _RENEW_BEFORE_END = dt.timedelta(days=365)
-_CLOCK_SKEW = dt.timedelta(days=1)
+_CLOCK_SKEW = dt.timedelta(seconds=BACKDATED_SECONDS)
 _CHAIN_MAX = 10  # every TLS handshake sends the chain
 COPY_DIRECTORY = "copy the whole directory from the machine where you last ran `raftctl bootstrap` or `raftctl rotate`"
 

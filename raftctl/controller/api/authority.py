@@ -39,6 +39,7 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "/v1/history": READERS,
     "/v1/explain": READERS,
     "/v1/pre-stop": frozenset({Caller.OWN_HOST}),  # before a planned stop
+    "/v1/introduce": frozenset({Caller.STRANGER}),  # a host that was added meanwhile; the route checks its certificate
 }
 """The allowed callers per path. All other paths are OPERATOR_ONLY."""
 

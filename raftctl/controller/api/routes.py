@@ -31,6 +31,8 @@ from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
 from raftctl.controller.api.http_server import web
 from raftctl.controller.api.requests import is_dry_run, read_body, refuse_parameters, what_is_foreign
+from raftctl.controller.coordination import introductions
+from raftctl.controller.coordination.known_members import MemberList
 from raftctl.controller.coordination.messages import PreStop
 from raftctl.controller.coordination.operations import (
     NO_QUORUM,
@@ -46,7 +48,7 @@ from raftctl.inventory.fields import parse_duration
 from raftctl.migrations.old_names import with_old_fields
 from raftctl.planner.engines import rules_for
 from raftctl.planner.outlook import outlook_of_answers
-from raftctl.tls import peer_subject
+from raftctl.tls import Subject, peer_subject
 
 logger = logging.getLogger(__name__)
 strangers = logging.getLogger(STRANGERS)
@@ -90,6 +92,7 @@ class Api:
                 web.post("/v1/settings", self._commits(SettingsRequest, _change_settings)),
                 web.post("/v1/commands/init", self.init),
                 web.post("/v1/pre-stop", self.pre_stop),
+                web.post(introductions.PATH, self.introduce),
             ]
         )
         if self._node.config.monitoring:
@@ -207,6 +210,18 @@ class Api:
         """Ask the leader to make another member primary, because this host's mysqld is about to stop."""
         refuse_parameters(request)
         return _outcome(await self._node.requests.ask(PreStop()))
+
+    async def introduce(self, request: web.Request) -> web.Response:
+        """Accept the list of members from a host that was added while this one was off."""
+        node, connection = self._node, request.get_extra_info("ssl_object")
+        if (sender := peer_subject(connection)) is None:
+            return _answer(401, reason="no-certificate", text="this path needs a client certificate of the cluster")
+        me, issued_at = Subject(node.name, node.config.member.uid), introductions.issued_at(connection)
+        if not node.raft.status().leader:
+            member_list = await read_body(request, MemberList)
+            if node.known.introduced(member_list, me=me, sender=sender, issued_at=issued_at):
+                return _outcome(OperationResult(applied=True))
+        return _answer(401, reason="not-a-member", text=f"{sender.name} is not known to be a member")
 
     async def _on_leader(self, carry_out: Callable[[], Awaitable[OperationResult]]) -> web.Response:
         leader = await self._node.find_leader()

@@ -72,6 +72,7 @@ ROUTES = {
     "POST /v1/members/set": {"operator"},
     "POST /v1/commands/init": {"operator"},
     "POST /v1/pre-stop": {"own host"},
+    "POST /v1/introduce": set(),  # only while there is no leader: see test_member_lists.py
 }
 
 REQUESTS = {
