@@ -35,7 +35,7 @@ from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
 from raftctl.migrations.old_names import GATE_OPEN
-from raftctl.mysql import unacknowledged
+from raftctl.mysql import persisted, unacknowledged
 from raftctl.mysql.binlog import BinlogError, Unreadable, open_binlog
 from raftctl.mysql.files import ServerFiles
 from raftctl.planner.pre_start import Start, Wait
@@ -76,6 +76,7 @@ class PreStartCheck:
 
     def _check(self, files: ServerFiles) -> None:
         with unacknowledged.held_down(files):
+            self._remove_persisted(files)
             mark = self._directory / protocol.NEW_UUID
             rebuilt = clone_mark.count_start(self._directory)
             if mark.exists():
@@ -88,6 +89,13 @@ class PreStartCheck:
                 self._start(why)
             else:
                 self._ask(files)
+
+    def _remove_persisted(self, files: ServerFiles) -> None:
+        try:
+            if names := persisted.remove_unsafe(files):
+                self._print(f"must start read-only and without replication: removed the persisted {', '.join(names)}")
+        except (OSError, ValueError) as error:  # `_starts_read_only` then tells the controller
+            self._print(f"may have persisted settings that are unsafe: {error}")
 
     def _ask(self, files: ServerFiles) -> None:
         while not self._is_open():
@@ -203,10 +211,12 @@ def _nothing_to_remove(files: ServerFiles) -> str:
 def _starts_read_only(files: ServerFiles) -> bool:
     """Whether mysqld will start read-only. False if SET PERSIST may have changed that setting."""
     try:
-        persisted = untrusted_files.read(Path(files.datadir, "mysqld-auto.cnf"), owner=files.owner, limit=1 << 20)
+        content = untrusted_files.read(
+            Path(files.datadir, persisted.FILE), owner=files.owner, limit=persisted.BYTES_MAX
+        )
     except OSError as error:
         return isinstance(error, FileNotFoundError)
-    return b"read_only" not in persisted
+    return b"read_only" not in content
 
 
 def run(config_path: Path) -> None:

@@ -125,15 +125,15 @@ async def test_transactions_that_the_primary_lacks_are_removed(host: Host) -> No
     assert Path(str(record.detail["saved"])).parent == host.directory / protocol.SAVED
 
 
-async def test_a_persisted_setting_may_start_mysqld_writable(host: Host) -> None:
+async def test_a_persisted_setting_that_cannot_be_removed_may_start_mysqld_writable(host: Host) -> None:
     await host.run_pre_start_check()
     assert host.starts == [True]
     host.crash()
     persisted = Path(host.files.datadir) / "mysqld-auto.cnf"
-    for name, starts_read_only in (("super_read_only", False), ("max_connections", True)):
+    for name, end, starts_read_only in (("read_only", "}", True), ("read_only", "", False), ("autocommit", "", True)):
         host.starts.clear()
         host.crash()
-        persisted.write_text(f'{{"Version": 2, "mysql_dynamic_variables": {{"{name}": {{"Value": "OFF"}}}}}}')
+        persisted.write_text(f'{{"Version": 2, "mysql_dynamic_variables": {{"{name}": {{"Value": "OFF"}}}}{end}')
         await host.run_pre_start_check()
         assert host.starts == [starts_read_only]
 
