@@ -30,6 +30,7 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
     MayStart,
     PreStartAnswer,
     Question,
+    Starts,
 )
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
@@ -43,6 +44,7 @@ from raftctl.planner.pre_start import Start, Wait
 POLL_SECONDS: Final = 0.05
 _UUID_BYTES: Final = 4096  # maximum size of auto.cnf
 ANSWER_SECONDS: Final = 10.0  # the controller asks a majority and the primary before it answers
+NOTICE_SECONDS: Final = 1.0  # a start that needs no answer does not wait longer for the controller
 
 _Ask = Callable[[Question], PreStartAnswer]
 
@@ -89,6 +91,10 @@ class PreStartCheck:
                 self._start(why)
             else:
                 self._ask(files)
+                return
+            unanswered = contextlib.suppress(OSError, EOFError, msgspec.DecodeError)
+            with unanswered, _controller(self._directory, NOTICE_SECONDS) as ask:
+                ask(Starts(read_only=_starts_read_only(files)))
 
     def _remove_persisted(self, files: ServerFiles) -> None:
         try:
@@ -166,10 +172,10 @@ class PreStartCheck:
 
 
 @contextlib.contextmanager
-def _controller(directory: Path) -> Iterator[_Ask]:
+def _controller(directory: Path, timeout: float = ANSWER_SECONDS) -> Iterator[_Ask]:
     """Yield a function that sends a question to the controller. Raises OSError, EOFError."""
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(ANSWER_SECONDS)
+        connection.settimeout(timeout)
         connection.connect(str(directory / protocol.SOCKET))
         answers = connection.makefile("rb")
 

@@ -31,6 +31,12 @@ class MayStart(msgspec.Struct, frozen=True, tag="may-start"):
     read_only: bool = False
 
 
+class Starts(msgspec.Struct, frozen=True, tag="starts"):
+    """mysqld starts without asking. If it will be `read_only`, a slow start is no reason to fence it."""
+
+    read_only: bool
+
+
 class MayCut(msgspec.Struct, frozen=True, tag="may-cut"):
     """A request to the controller for permission to truncate the binary log.
 
@@ -88,5 +94,5 @@ def remembered(directory: Path) -> ServerFiles | None:
         return None
 
 
-Question = MayStart | MayCut | AddHistory
+Question = Starts | MayStart | MayCut | AddHistory
 PreStartAnswer = Start | Wait | Compared

@@ -25,6 +25,7 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
     MayStart,
     PreStartAnswer,
     Question,
+    Starts,
 )
 from raftctl.errors import MySQLError
 from raftctl.planner.engines import rules_for
@@ -95,6 +96,9 @@ class PreStartServer:
                     self._last_entry = question
                     self.history.add(Event(kind), why, detail=detail)
                 return Start("recorded")
+            case Starts(read_only):
+                self.starts(read_only)
+                return Start("noted")
             case MayCut(epoch):
                 return await self._may_cut(epoch)
             case MayStart(read_only):

@@ -199,7 +199,8 @@ async def test_a_clean_shutdown_needs_no_answer(host: Host) -> None:
     host.quorum = False
     await host.run_pre_start_check()
     assert host.held == GTIDSet.parse(f"{A}:1-9")
-    assert host.notes == []
+    assert host.notes == [""], "mysqld never waited"
+    assert host.starts == [True], "the controller must not fence a slow start"
 
 
 async def test_a_new_primary_is_compared_again(host: Host) -> None:
