@@ -44,14 +44,14 @@ def test_a_prepared_xa_transaction_survives_a_rebuild_a_switchover_and_a_failove
             app.execute(statement)
     with dba(stage, primary) as on_donor, dba(stage, replica) as backup, dba(stage, replica) as reader:
         stage.wait_equal(primary)
-        on_donor.execute("LOCK INSTANCE FOR BACKUP")
-        reader.execute("BEGIN")
-        reader.query(f"SELECT * FROM `{stage.database}`.paid")
+        for conn in (on_donor, reader):
+            conn.execute("BEGIN")
+            conn.query(f"SELECT * FROM `{stage.database}`.paid")
         backup.execute("FLUSH TABLES WITH READ LOCK")
         backup.execute("LOCK INSTANCE FOR BACKUP")
         rebuilt = stage.raftctl("member", "rebuild", replica, "--yes", timeout=90)
         assert rebuilt.returncode == 0, (rebuilt.stderr, stage.story())
-        on_donor.execute("UNLOCK INSTANCE")  # the donor's sessions stay
+        on_donor.execute("COMMIT")  # the donor's sessions stay
     assert [entry.detail["count"] for entry in stage.wait_for_entries("xa-discarded", replica)] == [1]
     assert len(stage.wait_for_entries("rebuild-started", replica)) == 1
     stage.make_primary(replica)
