@@ -19,7 +19,15 @@ READMISSION_SECONDS: Final = 5.0  # doubles with each further lockout
 READMISSION_SECONDS_MAX: Final = 900.0
 
 # These wait for something else, so they repeat although nothing is wrong.
-_WAITING: Final = (do.WaitApplied, do.FreeApplier, do.FreeAccounts, do.FreeWriters, do.EndQueries, do.FlushPendingAcks)
+_WAITING: Final = (
+    do.WaitApplied,
+    do.FreeApplier,
+    do.FreeAccounts,
+    do.FreeWriters,
+    do.EndQueries,
+    do.FlushPendingAcks,
+    do.DisconnectReaders,
+)
 # Safety depends on these, or clients wait for them.
 _URGENT: Final = (do.StopReceiver, do.StopWriting, do.LeaveGroup, do.LockAccounts, do.BecomeSource, do.ForceGroup)
 
@@ -63,7 +71,7 @@ class ActionBackoff:
     def is_due(self, action: do.Action, now: float, *, awaited: bool) -> bool:
         """Whether `action` may run now. `awaited`: writes wait for this member, so every pause is short."""
         streak = self._find(action)
-        if streak is None:
+        if streak is None or isinstance(action, do.RaiseAcks):  # until then, an outsider's acknowledgement counts
             return True
         restores = isinstance(action, do.KeepSettings) and not action.persisted
         is_urgent = awaited or restores or isinstance(action, _URGENT)
