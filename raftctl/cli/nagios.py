@@ -105,6 +105,9 @@ _CODES: dict[Topic, set[IssueCode]] = {
         IssueCode.NOT_IN_SYNC_SET,
         IssueCode.NOT_ACKNOWLEDGING,
         IssueCode.ERRANT_TRANSACTIONS,
+        IssueCode.UNFIT,
+        IssueCode.ROWS_MISSING,
+        IssueCode.WRITES_UNPROTECTED,
         IssueCode.MYSQLD_CERTIFICATE,
         IssueCode.SINGLE_POINT_OF_FAILURE,
     },
@@ -186,6 +189,8 @@ def _lagging(
 ) -> Iterable[tuple[Level, str]]:
     for row in _replicas(status):
         lag = row.mysql.lag_seconds if row.mysql else None
+        if lag is not None and row.mysql and row.mysql.delay_seconds:
+            lag = max(lag - row.mysql.delay_seconds, 0.0)  # a delayed replica is meant to be that far behind
         if lag is None:
             if unknown_is_problem:
                 yield Level.WARNING, f"{row.name}: replication lag unknown"

@@ -108,7 +108,8 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
         for one in status.outsiders
         if not any(str(one) in issue.text for issue in status.issues)
     ]
-    below = [*issues, *outsiders, *_mixed_versions(status), *_pending_restarts(status), *saved]
+    notices = [Text(f"{', '.join(one.members)}: {one.text} ({one.requirement})") for one in status.notices]
+    below = [*issues, *notices, *outsiders, *_mixed_versions(status), *_pending_restarts(status), *saved]
     return Group(summary, Text(_now(), "dim"), Text(""), members, *([Text(""), *below] if below else []))
 
 

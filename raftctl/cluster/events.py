@@ -89,6 +89,12 @@ class Event(enum.StrEnum):
     ERRANT_NOT_SAVED = "errant-not-saved", Severity.CRITICAL
     EVENTS_ENABLED = "scheduled-events-enabled", Severity.INFO
     EVENTS_NOT_ENABLED = "scheduled-events-not-enabled", Severity.WARNING
+    UNFIT = "unfit", Severity.WARNING
+    FIT_AGAIN = "fit-again", Severity.INFO, "may acknowledge writes and be promoted again"
+    TABLES_EMPTIED = "tables-emptied", Severity.CRITICAL
+    DELAY_REMOVED = "delay-removed", Severity.WARNING
+    CHANNEL_STOPPED = "channel-stopped", Severity.WARNING
+    APPLIER_STOPPED = "applier-stopped", Severity.WARNING
     REBUILD_STARTED = "rebuild-started", Severity.WARNING
     XA_DISCARDED = "xa-discarded", Severity.INFO
     REBUILT = "rebuilt", Severity.INFO

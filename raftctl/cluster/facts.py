@@ -6,6 +6,7 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
@@ -114,6 +115,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     knows_version: int = FIRST_CLUSTER_VERSION  # the highest cluster version that its program knows
     long_names: bool = False  # its program can work with the names of `raftctl.cluster.names.is_long`
     timers: int | None = None  # the serial of the Raft timers that it uses; None if its program cannot change them
+    fitness: Fitness = Fitness()  # by the table of requirements
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -135,6 +137,10 @@ class MemberReport(msgspec.Struct, frozen=True):
     @property
     def damage(self) -> str:
         return self.mysql.damage if self.mysql else ""
+
+    @property
+    def unfit(self) -> str:
+        return self.fitness.unfit
 
     @property
     def needs_rebuild(self) -> str:

@@ -203,7 +203,7 @@ def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Ite
         yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
     elif row.in_sync_set and state.required_acks and mysql.semi_sync is False:
         yield Issue(IssueCode.NOT_ACKNOWLEDGING, row.name, "should acknowledge writes, but its semi-sync is not active")
-    if mysql.lag_seconds is not None and mysql.lag_seconds > LAG_WARNING_SECONDS:
+    if mysql.lag_seconds is not None and mysql.lag_seconds > LAG_WARNING_SECONDS + (mysql.delay_seconds or 0):
         text = f"{mysql.lag_seconds:.0f} s behind in applying received transactions"
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text)
 

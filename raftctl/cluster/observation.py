@@ -7,6 +7,7 @@ import enum
 import msgspec
 
 from raftctl.cluster.address import join_address
+from raftctl.cluster.fitness import ByHand
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.readers import Reader
@@ -131,6 +132,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     uptime_seconds: int = 0
     restart_pending: tuple[str, ...] = ()  # settings that mysqld gets only at its next start
     gtid_reserved: GTIDSet = GTIDSet()  # idle sessions have set gtid_next to these; they are not in `gtid_owned`
+    by_hand: ByHand = ByHand()  # only a controller reads it, and only with semi-sync
 
     @property
     def holds(self) -> GTIDSet:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState, Outlook
+from raftctl.cluster.fitness_issues import fitness_issues, notices
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.issues import NOT_ASKED, find_issues
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
@@ -101,7 +102,8 @@ def build_status(
     rows = tuple(_member_row(evidence, name, now_via or {}) for name in sorted(evidence.members))
     found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
     outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
-    issues = _two_branches(evidence) + found + outsider_issues(state, outsiders) + _held_back(evidence)
+    issues = _two_branches(evidence) + found + tuple(fitness_issues(evidence.facts))
+    issues += outsider_issues(state, outsiders) + _held_back(evidence)
     outlook = _outlook(evidence, foresee, is_calm=not issues)
     issues += _single_points(outlook, issues)
     return ClusterStatus(
@@ -124,6 +126,7 @@ def build_status(
         at_risk=_at_risk(evidence, outlook),
         cluster_version=state.cluster_version if state else None,
         outsiders=outsiders,
+        notices=notices(evidence.facts),
         failover_automatic=state.settings.failover_automatic if state else None,
         group_mode=_group_mode(evidence),
     )
@@ -330,6 +333,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         semi_sync=seen.semi_sync.replica_status,
         replicating_from=source,
         lag_seconds=lag,
+        delay_seconds=seen.by_hand.delay_seconds or None,
         error=row.error or _channel_error(seen),
         gtid_gap=(ahead.gtid_executed - seen.gtid_executed).count() if ahead else None,
         receive_gap=(ahead.gtid_executed - seen.holds).count() if ahead else None,

@@ -55,6 +55,9 @@ class IssueCode(enum.StrEnum):
     NOT_IN_SYNC_SET = "not-in-sync-set"
     NOT_ACKNOWLEDGING = "not-acknowledging"
     ERRANT_TRANSACTIONS = "errant-transactions"
+    UNFIT = "unfit"
+    ROWS_MISSING = "rows-missing"
+    WRITES_UNPROTECTED = "writes-unprotected"
     HELD_BACK = "held-back"
     CERTIFICATE_EXPIRES = "certificate-expires"
     MYSQLD_CERTIFICATE = "mysqld-certificate"
@@ -88,6 +91,14 @@ class Issue(msgspec.Struct, frozen=True):
 
     code: IssueCode
     member: str | None
+    text: str
+
+
+class Notice(msgspec.Struct, frozen=True):
+    """A row of the table of requirements that `members` violate. It does not change the cluster's health."""
+
+    requirement: str
+    members: tuple[str, ...]
     text: str
 
 
@@ -130,7 +141,8 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `damage`: InnoDB's message about damaged data, "" if none.
     `saved`: the newest backup file, "" if none. raftctl backs up transactions before it removes them.
     `connections`, `connections_max`: if they are equal, mysqld refuses clients (max_connections).
-    `restart_pending`: the settings that mysqld gets only at its next start."""
+    `restart_pending`: the settings that mysqld gets only at its next start.
+    `delay_seconds`: a replica's SOURCE_DELAY."""
 
     address: str
     version: str | None = None
@@ -155,6 +167,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     connections_max: int | None = None
     group: GroupRow | None = None
     restart_pending: tuple[str, ...] | None = None
+    delay_seconds: int | None = None
 
 
 class MemberRow(msgspec.Struct, frozen=True):
@@ -259,6 +272,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     outsiders: tuple[Outsider, ...] = ()
     failover_automatic: bool | None = None  # the setting `failover.automatic`
     group_mode: str | None = None
+    notices: tuple[Notice, ...] = ()
 
     @property
     def unasked(self) -> str:

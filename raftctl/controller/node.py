@@ -278,6 +278,7 @@ class Node:
             tasks["checking for errant transactions"] = self.reconciler.errant.run
             tasks["examining errant transactions"] = self.reconciler.harmless.run
             tasks["checking for damaged data"] = self.reconciler.corruption.run
+            tasks["checking the requirements"] = self.reconciler.fitness.run
             tasks["comparing certificates"] = self.reconciler.certificate.run
         if self._events is not None:
             tasks["keeping scheduled events"] = self._events.run

@@ -22,7 +22,10 @@ from raftctl.mysql.password_hash import stored_form
 from raftctl.mysql.scheduled_events import scheduler_paused
 from raftctl.mysql.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.sessions import end_sessions_of
+from raftctl.mysql.write_gate import CLOSE, WriteGate, write_gate
 from raftctl.secret import Secret
+
+Changes = Connection | WriteGate  # runs account statements
 
 ADMIN_USER = "raftctl"
 FENCER_USER = "raftctl_fence"
@@ -89,6 +92,11 @@ NO_EXPIRY_OR_HISTORY = (
 _NO_CONNECTION_LIMIT = "WITH MAX_USER_CONNECTIONS 100000"  # the largest max_connections; 0 means the global limit
 _POLICY_PRIVILEGE = "AUTHENTICATION_POLICY_ADMIN"  # from 8.0.27; see `policy_privileges`
 _UNKNOWN_PRIVILEGE = (1064, 1149, 3619)  # ER_PARSE_ERROR, ER_SYNTAX_ERROR, ER_ILLEGAL_PRIVILEGE_LEVEL
+_NO_MORE_SESSIONS = (1040, 1203, 1226)  # ER_CON_COUNT_ERROR, ER_TOO_MANY_USER_CONNECTIONS, ER_USER_LIMIT_REACHED
+_IS_CLOSED = "SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only"
+_IS_SOURCE = """SELECT COUNT(*) FROM performance_schema.global_status
+WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status' AND VARIABLE_VALUE = 'ON'
+"""
 _WEAK_PASSWORD = 1819  # ER_NOT_VALID_PASSWORD
 _RESTRICTS_SESSIONS = """
 SELECT IFNULL(@@GLOBAL.init_connect, '') <> ''
@@ -113,20 +121,20 @@ def create_admin(conn: Connection, password: Secret, privileges: Collection[str]
 
     `conn` is a DBA's connection. A new account stays locked until it has all privileges.
     So the next bootstrap notices an interrupted call and repeats it."""
-    with unlogged_and_writable(conn):
+    with changing_accounts(conn) as change:
         for host in ADMIN_HOSTS:
             account = (ADMIN_USER, host)
-            _create(conn, account, password, require="NONE", options="ACCOUNT LOCK")
-            conn.execute(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s WITH GRANT OPTION", account)
-            conn.execute("GRANT SELECT ON performance_schema.* TO %s@%s WITH GRANT OPTION", account)
-            conn.execute("GRANT SELECT (user, host, account_locked) ON mysql.user TO %s@%s", account)
+            _create(change, account, password, require="NONE", options="ACCOUNT LOCK")
+            change.execute(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s WITH GRANT OPTION", account)
+            change.execute("GRANT SELECT ON performance_schema.* TO %s@%s WITH GRANT OPTION", account)
+            change.execute("GRANT SELECT (user, host, account_locked) ON mysql.user TO %s@%s", account)
             for privilege in (_POLICY_PRIVILEGE, *OPTIONAL_PRIVILEGES):
-                _grant_if_possible(conn, privilege, account)
+                _grant_if_possible(change, privilege, account)
         for host in ADMIN_HOSTS:
-            conn.execute("ALTER USER %s@%s ACCOUNT UNLOCK", (ADMIN_USER, host))
+            change.execute("ALTER USER %s@%s ACCOUNT UNLOCK", (ADMIN_USER, host))
 
 
-def _grant_if_possible(conn: Connection, privilege: str, account: tuple[str, str]) -> None:
+def _grant_if_possible(conn: Changes, privilege: str, account: tuple[str, str]) -> None:
     """Grant `privilege`, unless the DBA's account lacks it or the server does not know it."""
     try:
         conn.execute(f"GRANT {privilege} ON *.* TO %s@%s WITH GRANT OPTION", account)
@@ -158,15 +166,15 @@ def create_remote_account(
         FENCER_USER: (f"{', '.join(FENCER_PRIVILEGES)} ON *.*",),
         READER_USER: tuple(f"SELECT ON performance_schema.{table}" for table in READER_TABLES),
     }
-    with unlogged_and_writable(conn):
-        _create(conn, (user, "%"), password, require="SSL", options="ACCOUNT LOCK" if locked else "")
+    with changing_accounts(conn) as change:
+        _create(change, (user, "%"), password, require="SSL", options="ACCOUNT LOCK" if locked else "")
         for what in grants.get(user, (f"{', '.join(privileges)} ON *.*",)):
-            conn.execute(f"GRANT {what} TO %s@'%%'", (user,))
+            change.execute(f"GRANT {what} TO %s@'%%'", (user,))
 
 
 def drop_remote_account(conn: Connection, user: str) -> None:
-    with unlogged_and_writable(conn):
-        conn.execute("DROP USER IF EXISTS %s@'%%'", (user,))
+    with changing_accounts(conn) as change:
+        change.execute("DROP USER IF EXISTS %s@'%%'", (user,))
 
 
 def lock_out(conn: Connection, *members: str, timeout: float) -> None:
@@ -186,7 +194,7 @@ def admit(conn: Connection, *members: str) -> None:
         _alter(conn, [replication_user(member) for member in members], "ACCOUNT UNLOCK")
 
 
-def _alter(conn: Connection, users: Collection[str], what: str, *, timeout: float | None = None) -> None:
+def _alter(conn: Changes, users: Collection[str], what: str, *, timeout: float | None = None) -> None:
     """Run one ALTER USER for all `users`: separate statements would each wait for the disk.
 
     Accounts that do not exist are skipped. That is safe, because nobody can log in with them.
@@ -206,11 +214,13 @@ def lock_exactly(conn: Connection, members: Collection[str], *, known: Collectio
     locked = {row["user"] for row in rows}
     if not locked and not members:
         return
-    with unlogged_and_writable(conn):
+    with changing_accounts(conn) as change:
         if admitted := sorted({name for name in known if replication_user(name) in locked} - set(members)):
-            admit(conn, *admitted)
-        if members:
-            lock_out(conn, *sorted(members), timeout=timeout)
+            _alter(change, [replication_user(name) for name in admitted], "ACCOUNT UNLOCK")
+        if users := [replication_user(name) for name in sorted(members)]:
+            _alter(change, users, "ACCOUNT LOCK", timeout=timeout)
+    if users:
+        end_sessions_of(conn, *users, timeout=timeout)
 
 
 def keep_accounts(
@@ -253,11 +263,12 @@ def lift_limits(conn: Connection, *, restricted: bool, privileges: Collection[st
     every = [part for user in (ADMIN_USER, *remote) for host in _hosts(user) for part in (user, host)]
     always = {FENCER_USER} | (set(remote) - {READER_USER} if "CONNECTION_ADMIN" in privileges else set())
     others = [user for user in remote if user not in always]
-    change = "GRANT CONNECTION_ADMIN ON *.* TO" if restricted else "REVOKE CONNECTION_ADMIN ON *.* FROM"
-    with unlogged_and_writable(conn):
-        conn.execute(f"ALTER USER IF EXISTS {', '.join(['%s@%s'] * (len(every) // 2))} {_NO_CONNECTION_LIMIT}", every)
+    verb = "GRANT CONNECTION_ADMIN ON *.* TO" if restricted else "REVOKE CONNECTION_ADMIN ON *.* FROM"
+    with changing_accounts(conn) as change:
+        listed = ", ".join(["%s@%s"] * (len(every) // 2))
+        change.execute(f"ALTER USER IF EXISTS {listed} {_NO_CONNECTION_LIMIT}", every)
         if others:
-            conn.execute(change + ",".join([" %s@'%%'"] * len(others)), others)
+            change.execute(verb + ",".join([" %s@'%%'"] * len(others)), others)
 
 
 def missing_accounts(conn: Connection, users: Collection[str], *, timeout: float) -> list[str]:
@@ -284,15 +295,15 @@ def add_passwords(conn: Connection, passwords: Mapping[str, Secret]) -> None:
     Never call this twice for one change: MySQL keeps only two passwords, so it would drop the one still in use. Manual:
     https://dev.mysql.com/doc/refman/8.4/en/password-management.html#dual-passwords"""
     accounts = [(user, host, password) for user, password in passwords.items() for host in _hosts(user)]
-    with unlogged_and_writable(conn):
-        set_passwords(conn, "ALTER USER", accounts, each="RETAIN CURRENT PASSWORD")
+    with changing_accounts(conn) as change:
+        set_passwords(change, "ALTER USER", accounts, each="RETAIN CURRENT PASSWORD")
 
 
 def drop_earlier_passwords(conn: Connection, users: Collection[str]) -> None:
     """Discard the old passwords that `add_passwords` kept. Safe to repeat."""
     accounts = [(user, host) for user in users for host in _hosts(user)]
-    with unlogged_and_writable(conn):
-        conn.execute(
+    with changing_accounts(conn) as change:
+        change.execute(
             f"ALTER USER {', '.join(['%s@%s DISCARD OLD PASSWORD'] * len(accounts))}",
             tuple(part for one in accounts for part in one),
         )
@@ -302,7 +313,7 @@ def _hosts(user: str) -> tuple[str, ...]:
     return ADMIN_HOSTS if user == ADMIN_USER else ("%",)
 
 
-def _create(conn: Connection, account: tuple[str, str], password: Secret, *, require: str, options: str = "") -> None:
+def _create(conn: Changes, account: tuple[str, str], password: Secret, *, require: str, options: str = "") -> None:
     """Create `account` (user and host), or set its password.
 
     `options` apply only to a new account. The password never expires, because that would stop replication."""
@@ -312,7 +323,7 @@ def _create(conn: Connection, account: tuple[str, str], password: Secret, *, req
 
 
 def set_passwords(
-    conn: Connection, verb: str, accounts: Sequence[tuple[str, str, Secret]], *, each: str = "", end: str = ""
+    conn: Changes, verb: str, accounts: Sequence[tuple[str, str, Secret]], *, each: str = "", end: str = ""
 ) -> None:
     """Run CREATE USER or ALTER USER for `accounts` (user, host, password). `each` follows every password.
 
@@ -348,12 +359,29 @@ def _unlogged(conn: Connection) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def changing_accounts(conn: Connection) -> Iterator[Changes]:
+    """Yield what runs account statements on this server only. On a replica, no client can write meanwhile.
+
+    A new primary needs no gate: its commits already wait for replicas, and a failover must not take longer."""
+    with contextlib.ExitStack() as stack:
+        gate = None
+        if conn.scalar(_IS_CLOSED) and not conn.scalar(_IS_SOURCE):
+            try:
+                gate = stack.enter_context(write_gate(conn))
+            except MySQLError as error:
+                if error.code not in _NO_MORE_SESSIONS:  # only the DBA's account has such limits, during bootstrap
+                    raise
+        stack.enter_context(_unlogged(conn) if gate else unlogged_and_writable(conn))
+        yield gate or conn
+
+
+@contextlib.contextmanager
 def unlogged_and_writable(conn: Connection) -> Iterator[None]:
     """Turn off binary logging and super_read_only for the `with` block.
 
     read_only is not changed, so applications still cannot write, for example while a new primary applies its backlog.
     Afterwards super_read_only is restored, except if Group Replication has turned read_only off in the meantime."""
-    was_closed = bool(conn.scalar("SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only"))
+    was_closed = bool(conn.scalar(_IS_CLOSED))
     with scheduler_paused(conn) if was_closed else contextlib.nullcontext():
         if was_closed:
             conn.execute("SET GLOBAL super_read_only = OFF")
@@ -362,5 +390,4 @@ def unlogged_and_writable(conn: Connection) -> Iterator[None]:
                 yield
         finally:
             if was_closed and conn.is_open:
-                # Read and set in one statement: Group Replication may turn read_only off at any moment.
-                conn.execute("SET GLOBAL super_read_only = @@GLOBAL.read_only")
+                conn.execute(f"SET {CLOSE}")

@@ -7,12 +7,14 @@ Manual: https://dev.mysql.com/doc/refman/8.4/en/clone-plugin-remote.html"""
 
 from __future__ import annotations
 
+import contextlib
 import enum
 from dataclasses import dataclass
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection
 from raftctl.mysql.errors import ConnectionLost, NotVerified
+from raftctl.mysql.fencing import end_client_sessions
 from raftctl.mysql.replication import Source, end_replication
 
 _RESTART_FAILED = 3707  # ER_RESTART_SERVER_FAILED: cloned, but nothing restarts mysqld
@@ -68,6 +70,10 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
         end_replication(conn, timeout=_STATEMENT_SECONDS)
     except MySQLError as error:  # for example, MySQL refuses to stop the applier during a backup lock
         raise NotVerified(f"cannot stop replication: {error}") from None
+    # offline_mode spares accounts like root. Their new sessions start read-only, until the restart that ends a CLONE.
+    conn.execute("SET GLOBAL transaction_read_only = ON", timeout=_STATEMENT_SECONDS)
+    with contextlib.suppress(NotVerified):
+        end_client_sessions(conn, timeout=_STATEMENT_SECONDS)
     conn.execute("SET GLOBAL super_read_only = OFF", timeout=_STATEMENT_SECONDS)
     try:
         conn.execute(
@@ -81,7 +87,9 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
         if error.code == _RESTART_FAILED:
             return AfterClone.MUST_BE_STARTED
         if conn.is_open:
-            conn.execute("SET GLOBAL super_read_only = ON", timeout=_STATEMENT_SECONDS)
+            conn.execute(
+                "SET GLOBAL transaction_read_only = OFF, GLOBAL super_read_only = ON", timeout=_STATEMENT_SECONDS
+            )
             conn.execute("SET GLOBAL offline_mode = OFF", timeout=_STATEMENT_SECONDS)
         raise
     return AfterClone.RESTARTS

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from raftctl.mysql.accounts import unlogged_and_writable
+from raftctl.mysql.accounts import changing_accounts
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import last_clone
 from raftctl.mysql.errors import AccessDenied
@@ -37,7 +37,7 @@ def restore_password(conn: Connection, file: Path = FILE) -> bool:
     try:
         connect(replace(conn.endpoint, user=USER, password=password, program="")).close()
     except AccessDenied:
-        with unlogged_and_writable(conn):
-            conn.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (USER, password))
+        with changing_accounts(conn) as change:
+            change.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (USER, password))
         return True
     return False

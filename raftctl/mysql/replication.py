@@ -6,12 +6,12 @@ Each statement names the default channel: without that, it would act on all chan
 from __future__ import annotations
 
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection
+from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.errors import NotApplied, NotVerified
 from raftctl.mysql.relay_log import sync_relay_logs
 from raftctl.mysql.sessions import end_own_sessions, end_sessions
@@ -170,13 +170,65 @@ def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
     if applier_state(conn) == "OFF":
         # All relay logs are applied, so RESET REPLICA loses nothing. If mysqld was killed while it deleted relay logs,
         # their index lists missing files. Replication then starts only after a reset (errors 1871, 1872).
-        conn.execute("RESET REPLICA FOR CHANNEL ''", timeout=timeout)
+        _reset(conn, timeout=timeout)
+    options = _RECEIVER_OPTIONS + (() if has_our_options else _APPLIER_OPTIONS)
+    _change_source(conn, source, configured, options, timeout=timeout)
+
+
+def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> None:
+    """Like `point_to`, but keep the relay log. `source` must have everything that is in it.
+
+    MySQL keeps the relay log only while the applier runs (rule R5). Raises NotApplied if it does not."""
+    configured = conn.query(_CONFIGURED, (HEARTBEAT_SECONDS,))
+    conn.execute(STOP_RECEIVER, timeout=timeout)
+    if applier_state(conn) != "ON":
+        raise NotApplied(f"{conn.endpoint}: the applier has stopped, so MySQL would delete the relay log")
+    _change_source(conn, source, configured, _RECEIVER_OPTIONS, timeout=timeout)
+
+
+def discard_relay_log(conn: Connection, *, timeout: float) -> None:
+    """Stop replication, and delete what was received but not applied. Never do this in the sync set (rule R5)."""
+    end_replication(conn, timeout=timeout)
+    _reset(conn, timeout=timeout)
+
+
+def clear_delay(conn: Connection, *, timeout: float) -> None:
+    """Set SOURCE_DELAY to 0 and start the applier. The relay log stays (rule R5).
+
+    While both threads are stopped, MySQL keeps it only if the statement names a position in it. That turns
+    SOURCE_AUTO_POSITION off, so only a new primary may call this with a stopped receiver."""
+    conn.execute("STOP REPLICA SQL_THREAD FOR CHANNEL ''", timeout=timeout)
+    if receiver_state(conn) != "OFF":
+        conn.execute("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0 FOR CHANNEL ''", timeout=timeout)
+    else:
+        (status,) = conn.query("SHOW REPLICA STATUS FOR CHANNEL ''", timeout=timeout)
+        conn.execute(
+            "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0, SOURCE_AUTO_POSITION = 0, RELAY_LOG_FILE = %s,"
+            " RELAY_LOG_POS = %s FOR CHANNEL ''",
+            (status["Relay_Log_File"], status["Relay_Log_Pos"]),
+            timeout=timeout,
+        )
+    start_applier(conn, timeout=timeout)
+
+
+def _reset(conn: Connection, *, timeout: float) -> None:
+    """Delete the relay log. RESET REPLICA also clears SOURCE_DELAY, so set that again."""
+    delay = conn.scalar(
+        "SELECT DESIRED_DELAY FROM performance_schema.replication_applier_configuration WHERE CHANNEL_NAME = ''"
+    )
+    conn.execute("RESET REPLICA FOR CHANNEL ''", timeout=timeout)
+    if delay:
+        conn.execute("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = %s FOR CHANNEL ''", (delay,), timeout=timeout)
+
+
+def _change_source(
+    conn: Connection, source: Source, configured: Sequence[Row], options: Sequence[str], *, timeout: float
+) -> None:
     # The DBA's compression stays, but the new source may not offer it.
     algorithms = {"uncompressed", *(configured[0]["compression"].lower().split(",") if configured else ())} - {""}
-    options = ", ".join(_RECEIVER_OPTIONS + (() if has_our_options else _APPLIER_OPTIONS))
     conn.execute(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_USER = %s, SOURCE_PASSWORD = %s,"
-        f" SOURCE_SSL_CA = %s, SOURCE_COMPRESSION_ALGORITHMS = %s, {options} FOR CHANNEL ''",
+        f" SOURCE_SSL_CA = %s, SOURCE_COMPRESSION_ALGORITHMS = %s, {', '.join(options)} FOR CHANNEL ''",
         (source.host, source.port, source.user, source.password, source.authority, ",".join(sorted(algorithms))),
         timeout=timeout,
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -15,7 +15,7 @@ from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, OPTIONAL_PRIVILEGES, is_own, policy_privileges
 from raftctl.mysql.certificates import read_certificate
-from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.client import Connection, Row, connect
 from raftctl.mysql.clone import is_cloning
 from raftctl.mysql.errors import AccessDenied, StatementTimeout
 from raftctl.mysql.group import read_view
@@ -29,6 +29,7 @@ REPLICATION_FILTERS = frozenset(
     f"replicate_{kind}"
     for kind in ("do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table", "rewrite_db")
 )
+_WITHOUT_DATA = _SYSTEM_SCHEMAS - {"mysql"}
 _BINLOG_STATUS_SECONDS = 2.0
 _GLOBAL_GRANT = re.compile(r"GRANT ([A-Z_, ]+) ON \*\.\* TO ")
 _RULE = re.compile(r"\([^)]*\)|[^,]+")  # a rule of replicate_rewrite_db is a pair: (from,to)
@@ -54,6 +55,7 @@ class ReplicationChannel(msgspec.Struct, frozen=True):
     source_port: int
     delay_seconds: int = 0
     source_uuid: str = ""  # "" if it has never connected
+    runs: bool | None = None  # one of its threads is started; None if unknown
 
 
 class Plugin(msgspec.Struct, frozen=True):
@@ -108,6 +110,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     anonymous_hosts: tuple[str, ...] = ()  # the hosts of accounts without a user name
     enabled_events: tuple[str, ...] = ()  # at most five; needs the privilege EVENT
     prepared_xa: int = 0
+    exempting_roles: tuple[str, ...] = ()  # mandatory roles with CONNECTION_ADMIN or SUPER; only the DBA sees them
 
 
 def mysql_facts(
@@ -187,7 +190,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
             conn, "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'DISABLED'"
         ),
         replication_filters=_replication_filters(conn, variables),
-        binlog_filters=_binlog_filters(conn, variables),
+        binlog_filters=binlog_filters(conn, variables),
         readers=read_all(conn),
         semi_sync_clients=sum(int(status.get(f"Rpl_semi_sync_{role}_clients", 0)) for role in ("source", "master")),
         acknowledges=any(status.get(f"Rpl_semi_sync_{role}_status") == "ON" for role in ("replica", "slave")),
@@ -199,6 +202,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         anonymous_hosts=tuple(sorted(_column(conn, "SELECT host FROM mysql.user WHERE user = ''"))),
         enabled_events=tuple(row["name"] for row in conn.query(_EVENTS)),
         prepared_xa=_prepared_xa(conn) if is_admin else 0,
+        exempting_roles=_exempting_roles(conn, variables.get("mandatory_roles", "")) if is_admin else (),
     )
 
 
@@ -228,10 +232,24 @@ def _replication_filters(conn: Connection, variables: Mapping[str, str]) -> tupl
         lists = [(name, rules) for name, rules in channel[0].items() if name.lower() in REPLICATION_FILTERS]
     else:
         return None
+    return split_rules(lists)
+
+
+def split_rules(lists: Iterable[Sequence[str]]) -> tuple[tuple[str, str], ...]:
+    """Turn pairs of an option and its list of rules into pairs of an option and one rule."""
     return tuple(sorted({(name.lower(), rule) for name, rules in lists for rule in _RULE.findall(rules)}))
 
 
-def _binlog_filters(conn: Connection, variables: Mapping[str, str]) -> tuple[tuple[str, str], ...] | None:
+def filter_texts(filters: Iterable[tuple[str, str]]) -> set[str]:
+    """Return the filters as `option = rule`, except those that only ignore a schema without data."""
+    return {
+        f"{option} = {rule}"
+        for option, rule in filters
+        if "ignore" not in option or rule.replace("\\", "").partition(".")[0] not in _WITHOUT_DATA
+    }
+
+
+def binlog_filters(conn: Connection, variables: Mapping[str, str]) -> tuple[tuple[str, str], ...] | None:
     """Return None if the server does not answer in time.
 
     Only this statement shows them, and it hangs while commits wait for a replica. So it gets a session of its own."""
@@ -260,6 +278,22 @@ def _outside_directories(conn: Connection, datadir: str) -> tuple[str, ...]:
     """Undo tablespaces do not count: CLONE puts them into the recipient's own directory."""
     paths = _column(conn, "SELECT PATH FROM information_schema.INNODB_DATAFILES WHERE PATH LIKE '/%.ibd'")
     return tuple(sorted({posixpath.dirname(path) for path in paths if not path.startswith(datadir)}))
+
+
+def _exempting_roles(conn: Connection, mandatory_roles: str) -> tuple[str, ...]:
+    found = []
+    for role in filter(None, map(str.strip, mandatory_roles.split(","))):
+        user, _, host = (part.strip("`'\"") for part in role.partition("@"))
+        try:
+            grants = _column_of(conn.query("SHOW GRANTS FOR %s@%s", (user, host or "%")))
+        except MySQLError:  # the role does not exist, or the DBA's account may not look
+            if not conn.is_open:
+                raise
+            continue
+        held = {name.strip() for line in grants if (grant := _GLOBAL_GRANT.match(line)) for name in grant[1].split(",")}
+        if held & {"CONNECTION_ADMIN", "SUPER"}:
+            found.append(role)
+    return tuple(found)
 
 
 def _prepared_xa(conn: Connection) -> int:
@@ -330,4 +364,8 @@ def _named(conn: Connection, sql: str) -> dict[str, str]:
 
 
 def _column(conn: Connection, sql: str) -> frozenset[str]:
-    return frozenset(next(iter(row.values())) for row in conn.query(sql))
+    return _column_of(conn.query(sql))
+
+
+def _column_of(rows: Iterable[Row]) -> frozenset[str]:
+    return frozenset(next(iter(row.values())) for row in rows)

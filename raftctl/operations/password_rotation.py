@@ -29,6 +29,7 @@ from raftctl.client.waiting import poll, wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.status_model import IssueCode
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -42,6 +43,15 @@ Progress = Callable[[str], None]
 
 TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new passwords
 VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
+_HARMLESS: Final = frozenset(
+    {
+        IssueCode.PAUSED,
+        IssueCode.UNFIT,
+        IssueCode.NOT_IN_SYNC_SET,
+        IssueCode.ROWS_MISSING,
+        IssueCode.WRITES_UNPROTECTED,
+    }
+)
 
 
 def plan_passwords(cluster: ClusterInventory) -> list[str]:
@@ -129,14 +139,21 @@ class _PasswordRotation:
         The primary comes first, because its controller manages the accounts of the replicas."""
         data = dump_secrets(secrets)
         check = functools.partial(uses_old_secrets, wanted=fingerprint(data))
+        members = self._cluster.members()
+        # What was wrong before, or only lags, does not keep the next host from changing its passwords.
+        tolerated = {(issue.code, issue.member) for issue in formation.read_status(self._api, members).issues}
+        tolerated = {one for one in tolerated if one[0] in _HARMLESS} | {
+            (IssueCode.REPLICA_LAGGING, m) for m in members
+        }
         for host in sorted(self._hosts, key=lambda host: host.name != self._state.primary):
             machine, path = reach(host), HostLayout(host.directory).secrets
             if machine.read_file(path) != data:
                 self._progress(f"{host.name}: writing the new passwords")
                 machine.write_file(path, data, mode=0o600)
             wait_until_used(self._api, host.member, "passwords", timeout=self._timeout, problem=check)
-            members = self._cluster.members()
-            formation.wait_until_healthy(self._api, members, timeout=self._timeout, progress=self._progress)
+            formation.wait_until_healthy(
+                self._api, members, timeout=self._timeout, progress=self._progress, tolerated=tolerated
+            )
 
 
 def uses_old_secrets(facts: MemberFacts, wanted: str) -> str:

@@ -85,6 +85,17 @@ class AskPrimary(Action, frozen=True):
 
 class PointTo(Action, frozen=True):
     primary: str
+    keeps_relay_log: bool = False  # it needs a running applier, and not that everything is applied
+
+
+class DiscardRelayLog(Action, frozen=True):
+    """Delete what a delayed replica outside the sync set has not applied yet."""
+
+
+class ClearDelay(Action, frozen=True):
+    """Remove a SOURCE_DELAY of `seconds`, and start the applier. The relay log stays."""
+
+    seconds: int
 
 
 class SetAcknowledging(Action, frozen=True):
@@ -240,6 +251,7 @@ class ForceGroup(GroupAction, frozen=True):
 OPENING = (  # the actions that allow writes, replication or acknowledgements
     StartReceiver,
     PointTo,
+    DiscardRelayLog,
     SetAcknowledging,
     BecomeSource,
     EnableWrites,
@@ -266,6 +278,8 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     ForgetSource: "remove the replication channel",
     AskPrimary: "read the primary's GTID set",
     PointTo: "connect replication to the primary",
+    DiscardRelayLog: "discard the relay log",
+    ClearDelay: "remove SOURCE_DELAY",
     SetAcknowledging: "configure semi-sync for a replica",
     BecomeSource: "configure semi-sync for a primary",
     RaiseAcks: "wait for more acknowledgements",

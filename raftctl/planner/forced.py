@@ -63,6 +63,11 @@ class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
         return told.damage if told else ""
 
     @property
+    def unfit(self) -> str:
+        """Why this member may lack rows although it has their GTIDs, or could not take over. "" if it is fit."""
+        return self.facts.report.unfit if self.facts else ""
+
+    @property
     def is_up(self) -> bool:
         """Whether the controller, SSH and mysqld (if the member has one) all answered."""
         is_witness = self.facts is not None and self.facts.report.mysql is None
@@ -142,7 +147,7 @@ def judge_force(
     data = {m: found for m in eligible if (found := probes[m]).mysql}
     held = {m: found.mysql.holds for m, found in data.items() if found.mysql and not found.is_half_copied}
     damaged = {m: found.damage for m, found in data.items() if found.damage}
-    sound = {m: gtids for m, gtids in held.items() if m not in damaged}
+    sound = {m: gtids for m, gtids in held.items() if m not in damaged and not data[m].unfit}
     serving = [m for m, found in probes.items() if _accepts_writes(newest, m, found.mysql)]
     reports = {m: report for m in held if (report := _current_report(data[m]))}
     works = serving or rules.continues_by_itself(newest, reports)
@@ -161,7 +166,9 @@ def judge_force(
         text = f"{serving[0]} accepts writes: continue with it, and run `raftctl switchover --to {target}` afterwards"
         refusals.append(ForceRefusal(ForceReason.NO_TARGET, text, target))
     chosen = target or (serving[0] if serving else _choose(newest, members, sound) if sound else "")
+    unfit = {m: found.unfit for m, found in data.items() if found.unfit and m in held}
     if chosen and not target:
+        refusals += _unsound(data, [m for m in unfit if not held[m] <= held[chosen]], instead=chosen)
         refusals += _better_but_damaged(chosen, held, damaged)
     if refusals:
         return refusals
@@ -179,7 +186,7 @@ def judge_force(
         target=chosen,
         certificate=held[chosen],
         lost=known - held[chosen],
-        losses=(*_losses(rules, newest, chosen, held, known), *_damages(chosen, damaged)),
+        losses=(*_losses(rules, newest, chosen, held, known), *_damages(chosen, damaged), *_unfitness(chosen, unfit)),
     )
 
 
@@ -265,10 +272,13 @@ def _unfit_survivors(
         yield ForceRefusal(ForceReason.NO_TARGET, text)
 
 
-def _unsound(data: Mapping[str, SurvivorProbe], names: Iterable[str]) -> Iterable[ForceRefusal]:
-    """Explain why each member in `names` is refused: damaged data or an unfinished CLONE."""
+def _unsound(data: Mapping[str, SurvivorProbe], names: Iterable[str], instead: str = "") -> Iterable[ForceRefusal]:
+    """Explain why each member in `names` is refused: damaged or filtered data, or an unfinished CLONE."""
     for name in names:
         why = f"InnoDB of {name} reports damaged data ({data[name].damage}). To use the data anyway, add `--to {name}`"
+        if data[name].unfit:
+            without = f", or `--to {instead}` to go on without its last transactions" if instead else ""
+            why = f"{name} is unfit: {data[name].unfit}. To use its data anyway, add `--to {name}`{without}"
         if data[name].is_half_copied:
             why = f"{name} has no usable data: a CLONE into it did not finish"
         yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
@@ -289,6 +299,10 @@ def _damages(target: str, damaged: Mapping[str, str]) -> Iterable[str]:
     for name, said in damaged.items():
         what = "any unreadable data will be lost" if name == target else f"it is rebuilt from {target}"
         yield f"InnoDB of {name} reports damaged data ({said}): {what}"
+
+
+def _unfitness(target: str, unfit: Mapping[str, str]) -> Iterable[str]:
+    return [f"any rows that {target} lacks will be lost: {unfit[target]}"] if target in unfit else []
 
 
 def _strangers(state: ClusterState, survivors: Collection[str]) -> Iterable[ForceRefusal]:

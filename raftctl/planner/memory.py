@@ -13,6 +13,7 @@ import msgspec
 
 from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport, MySQLFacts, MySQLState
+from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
@@ -81,6 +82,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     disk_waits_seconds: float = 0.0
     unanswered_seconds: float = 0.0
     started_read_only: bool = False  # mysqld has started, but not answered yet
+    fitness: Fitness = Fitness()
+    rebuildable: bool = False
 
     killed: bool = False
     rebuilding: bool = False
@@ -208,6 +211,8 @@ class Memory:
             errant=known.errant | known.findings.harmless,
             disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
             password_in_use=known.password_in_use,
+            unfit=bool(known.fitness.unfit),
+            rebuildable=known.rebuildable,
         )
 
     def _make_report(
@@ -235,6 +240,7 @@ class Memory:
             has_outside_acks=self.outside_acks.are_about(now),
             mysql=self._facts(state, probe, plan, known),
             note=self._note(plan, known),
+            fitness=known.fitness,
         )
 
     def _note(self, plan: LocalPlan, known: Circumstances) -> str:

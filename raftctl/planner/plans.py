@@ -52,7 +52,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     `unverified`: a CLONE finished, but InnoDB has not checked the data yet.
     `errant`: transactions that somebody wrote to this server while it was a replica. The operator decides about them.
     `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
-    `password_in_use`: replication uses the current password, and also the current CA file."""
+    `password_in_use`: replication uses the current password, and also the current CA file.
+    `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing."""
 
     confirmed: bool
     lease_valid: bool
@@ -74,6 +75,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     errant: GTIDSet = GTIDSet()
     disk_stalled: bool = False
     password_in_use: bool = True
+    unfit: bool = False
+    rebuildable: bool = False
 
 
 class LocalPlan(msgspec.Struct, frozen=True):

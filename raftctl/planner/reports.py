@@ -145,6 +145,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.source_acks,
         report.has_outside_acks,
         report.note,
+        report.unfit,
         mysql.state,
         mysql.errant,
         mysql.harmless,

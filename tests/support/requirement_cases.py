@@ -139,6 +139,8 @@ CASES = [
     Case("dba-privileges", {"missing_privileges": ("CLONE_ADMIN",)}),
     Case("anonymous-accounts", {"anonymous_hosts": ("192.0.2.%",)}),
     Case("anonymous-accounts", {"anonymous_hosts": ("localhost",), "address": "127.0.0.1"}),
+    Case("mandatory-roles", {"exempting_roles": ("ops",)}),
+    Case("password-format", {"caching_sha2_password_enforce_storage_format": "ON"}),
     Case("login-delay", _CONTROL),
     Case("host-blocking", {"max_connect_errors": "10", "host_cache_size": "279"}),
     Case("slow-password-hash", {"caching_sha2_password_digest_rounds": "500000"}),

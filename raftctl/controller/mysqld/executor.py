@@ -134,9 +134,14 @@ class ActionExecutor:
                 return tuple(blockers.end_queries(conn, timeout=seconds))
             case do.ForgetSource():
                 replication.forget_source(conn, timeout=seconds)
-            case do.PointTo(primary):
+            case do.DiscardRelayLog():
+                replication.discard_relay_log(conn, timeout=seconds)
+            case do.ClearDelay():
+                replication.clear_delay(conn, timeout=seconds)
+            case do.PointTo(primary, keeps_relay_log):
                 source = self._source(primary)
-                replication.point_to(conn, source, timeout=seconds)
+                point = replication.point_receiver_to if keeps_relay_log else replication.point_to
+                point(conn, source, timeout=seconds)
                 self._login.remember(source.password.reveal(), source.authority)
             case do.Rebuild():
                 self._rebuild(conn, self._source(action.donor))

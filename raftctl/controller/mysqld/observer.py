@@ -26,6 +26,7 @@ from raftctl.mysql.files import ServerFiles, server_files
 from raftctl.mysql.group import avoid_privilege_lock, read_view
 from raftctl.mysql.observe import observe
 from raftctl.mysql.readers import identify
+from raftctl.mysql.running_facts import with_by_hand
 from raftctl.planner.memory import ProbeResult
 
 PROBE_SECONDS: Final = 1.0
@@ -114,7 +115,8 @@ class Observer:
         group = read_view(conn) if self.with_group() else None
         seen = observe(conn)
         self._readers = identify(conn, seen.readers, known=self._readers)
-        return msgspec.structs.replace(seen, group=group, readers=self._readers)
+        seen = msgspec.structs.replace(seen, group=group, readers=self._readers)
+        return seen if self.with_group() else with_by_hand(conn, seen)
 
     def _connect(self) -> Connection:
         timeout = GROUP_PROBE_SECONDS if self.with_group() else PROBE_SECONDS

@@ -29,6 +29,7 @@ from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.first_write import record_first_write
 from raftctl.controller.mysqld.harmless import HarmlessWatch
+from raftctl.controller.mysqld.fitness import FitnessWatch
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
 from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, CertificateWatch
@@ -120,6 +121,7 @@ class MysqldReconciler:
             context=context, report=lambda: self._memory.report, on_change=self.poke, harmless=self.harmless.among
         )
         self.corruption = CorruptionWatch(context, session=lambda: self._last.session, on_change=self.poke)
+        self.fitness = FitnessWatch(context, on_change=self.poke)
         self._rebuilder = Rebuilder(
             context=context,
             clone_watch=self._clone_watch,
@@ -259,6 +261,8 @@ class MysqldReconciler:
             errant=self.errant.known,
             reports=self._context.reports(),
             findings=self.harmless.findings(probe.observation),
+            fitness=self.fitness.observed(probe, self._log.state, confirmed=known.confirmed),
+            rebuildable=self.fitness.is_rebuildable,
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
             disk_waits_seconds=self._disk_waits,
@@ -432,6 +436,8 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
     match action:
         case do.PointTo(source):
             return Event.REJOINED, f"follows {source}; no rebuild"
+        case do.ClearDelay(seconds):
+            return Event.DELAY_REMOVED, f"SOURCE_DELAY was {seconds} s: only a member with the role async keeps a delay"
         case do.EnableWrites():
             return Event.OPENED, ""
         case do.KeepSettings():

@@ -272,6 +272,32 @@ def _anonymous_accounts(server: Server, _: Others) -> Seen | None:
 
 
 @ROWS.row(
+    "mandatory-roles",
+    WARN,
+    "privileges",
+    violated_if="a role in `mandatory_roles` has CONNECTION_ADMIN or SUPER. Only the DBA's account can see that",
+    why="`offline_mode` and `read_only` spare every account with that role, so fencing must kill sessions or mysqld",
+    fix="revoke the privilege from the role, or remove the role from `mandatory_roles`",
+)
+def _mandatory_roles(server: Server, _: Others) -> str | None:
+    roles = server.facts.exempting_roles
+    return f"every account has CONNECTION_ADMIN or SUPER through {', '.join(roles)}" if roles else None
+
+
+@ROWS.row(
+    "password-format",
+    WARN,
+    "privileges",
+    violated_if="`caching_sha2_password_enforce_storage_format` is ON",
+    why="MySQL treats a password in another format as expired, so a change of the format locks raftctl out",
+    fix="turn it off. Or turn it off whenever you change the format, until `raftctl rotate passwords` has run",
+)
+def _password_format(server: Server, _: Others) -> str | None:
+    name = "caching_sha2_password_enforce_storage_format"
+    return f"{name} is ON" if server.is_on(name) else None
+
+
+@ROWS.row(
     "login-delay",
     WARN,
     "settings",

@@ -7,11 +7,10 @@ from typing import Final
 from raftctl.cluster.readers import outsiders
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.requirements.row import NOT_PROMOTABLE, REFUSE, WARN, Others, Section, Server
-from raftctl.mysql.server_facts import REPLICATION_FILTERS
+from raftctl.mysql.server_facts import REPLICATION_FILTERS, filter_texts
 
 ROWS: Final = Section("Replication")
 
-_WITHOUT_DATA: Final = frozenset({"information_schema", "performance_schema", "sys"})
 _NET_TIMEOUT_DEFAULT_SECONDS: Final = 60
 _NET_TIMEOUT_SECONDS_MAX: Final = 30
 _BINLOG_SECONDS_MIN: Final = 3600
@@ -40,12 +39,13 @@ def _gtids_in_use(server: Server, _: Others) -> str | None:
     REFUSE,
     "data",
     violated_if="a named replication channel exists, even a stopped one",
-    why="a member can have only one source",
+    why="raftctl neither starts nor moves it, and on a replica its transactions are errant",
     fix="if the channel is not needed, run RESET REPLICA ALL FOR CHANNEL ...",
 )
 def _other_channels(server: Server, _: Others) -> str | None:
     named = [channel for channel in server.facts.channels if channel.name]
-    sources = [f"{one.source_host}:{one.source_port} on the channel {one.name!r}" for one in named]
+    state = {None: "", True: " (running)", False: " (stopped)"}
+    sources = [f"{one.source_host}:{one.source_port} on the channel {one.name!r}{state[one.runs]}" for one in named]
     return f"replicates from {', and '.join(sources)}" if named else None
 
 
@@ -53,14 +53,14 @@ def _other_channels(server: Server, _: Others) -> str | None:
     "delayed-replica",
     NOT_PROMOTABLE,
     "data",
-    violated_if="the channel has a `SOURCE_DELAY`",
-    why="it can take over, or follow a new primary, only after that delay, and raftctl then removes the delay",
+    violated_if="a data member's channel has a `SOURCE_DELAY`",
+    why="it could take over only after that delay, so its controller removes the delay",
     fix="run STOP REPLICA SQL_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0; START REPLICA. "
-    "Or keep the delayed replica outside the cluster",
+    "Or give it `raftctl_role: async`, which keeps a delay",
 )
 def _delayed_replica(server: Server, _: Others) -> str | None:
     delay = max((channel.delay_seconds for channel in server.facts.channels if not channel.name), default=0)
-    return f"SOURCE_DELAY is {delay} s" if delay else None
+    return f"SOURCE_DELAY is {delay} s" if delay and server.role is MemberRole.DATA else None
 
 
 @ROWS.row(
@@ -83,12 +83,7 @@ def _filters(server: Server) -> set[str]:
     replicate = server.facts.replication_filters
     if replicate is None:
         replicate = tuple((option, rule) for option, rule in server.options.items() if option in REPLICATION_FILTERS)
-    every = (*replicate, *(server.facts.binlog_filters or ()))
-    return {
-        f"{option} = {rule}"
-        for option, rule in every
-        if "ignore" not in option or rule.replace("\\", "").partition(".")[0] not in _WITHOUT_DATA
-    }
+    return filter_texts((*replicate, *(server.facts.binlog_filters or ())))
 
 
 def _own_filters(server: Server, others: Others) -> set[str]:

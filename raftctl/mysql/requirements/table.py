@@ -6,6 +6,7 @@ docs/reference/requirements.md is generated from this table."""
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
 
 from raftctl.cluster.state import Engine
 from raftctl.mysql.requirements import access, data, equal, replication, server, settings
@@ -23,13 +24,15 @@ def requirements(engine: Engine) -> list[Requirement]:
     return [row for section in sections(engine) for row in section.rows]
 
 
-def violations(subject: Server, others: Others) -> list[Violation]:
-    """Return the rows that `subject` violates.
+def violations(
+    subject: Server, others: Others, *, only: Callable[[Requirement], bool] | None = None
+) -> list[Violation]:
+    """Return the rows that `subject` violates. `only` selects the rows to judge.
 
     Of a server that raftctl does not support, only the version is judged: its variables mean other things."""
     found = []
     others = others._replace(servers=[other for other in others.servers if other.version is not None])
-    for row in requirements(subject.profile.engine):
+    for row in filter(only, requirements(subject.profile.engine)):
         if subject.version is None and row.name != server.VERSION:
             continue
         if seen := row.judge(subject, others):

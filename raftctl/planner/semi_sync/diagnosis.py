@@ -201,6 +201,8 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
     if not any(state.required_gtids <= report.on_disk for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)
+    if all(report.unfit for report in up):
+        return Refusal(Reason.NO_TARGET, "; ".join(f"{report.member} is unfit: {report.unfit}" for report in up))
     if all(map(cannot_apply, up)):
         names = ", ".join(r.member for r in up)
         why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/failures.md"

@@ -217,6 +217,8 @@ def _candidates(state: ClusterState, view: ClusterView) -> list[Candidate]:
 
 
 def _outside(state: ClusterState, view: ClusterView, member: str) -> Refusal:
+    if (report := view.report(state, member)) and report.unfit:
+        return Refusal(Reason.NO_TARGET, f"{member} is unfit: {report.unfit}", member)
     if member not in state.sync_set:
         text = f"{member} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return Refusal(Reason.NOT_IN_SYNC_SET, text, member)

@@ -87,7 +87,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
 def _could_go_on(state: ClusterState, view: ClusterView) -> list[str]:
     """Return the replicas that work, including those that a new primary would take into the sync set."""
     reports = [view.up(state, m) for m in state.data_members if m != state.primary]
-    return [r.member for r in reports if r and (r.member in state.sync_set or _may_join(state, r))]
+    return [r.member for r in reports if r and not r.unfit and (r.member in state.sync_set or _may_join(state, r))]
 
 
 def _may_join(state: ClusterState, report: MemberReport) -> bool:
@@ -121,7 +121,7 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
     if not left or not (is_promoting or is_stuck) or view.waited_seconds < APPLY_SECONDS:
         return None
     others = [m for m in state.data_members if m != state.primary]
-    done = [m for m in others if state.required_gtids <= _executed(view.up(state, m))]
+    done = [m for m in others if (up := view.up(state, m)) and not up.unfit and state.required_gtids <= _executed(up)]
     target = next((m for m in done if m in state.sync_set), "")
     refusal = infeasible(state, view)
     if target and (
@@ -181,7 +181,8 @@ def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport])
     refusals = eligibility(state, view, pool)
     eligible = [m for m, refusal in refusals.items() if refusal is None]
     # Promote a damaged member only if no other one has everything: that is better than losing a write.
-    chosen = min(eligible, key=lambda m: (bool(pool[m].damage), *_preference(state, m)), default="")
+    flawed = {m: (bool(pool[m].damage), bool(pool[m].fitness.missing_rows)) for m in eligible}
+    chosen = min(eligible, key=lambda m: (*flawed[m], *_preference(state, m)), default="")
     return chosen, [r for r in refusals.values() if r]
 
 
@@ -200,8 +201,9 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     `pool` has the candidates' reports. A candidate may have extra, unacknowledged transactions that `target` lacks.
     The command leaves such a candidate out of the new sync set."""
     certificate = pool[target].holds
-    sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= certificate)
+    sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= certificate and not report.unfit)
     others = ", ".join(m for m in pool if m != target)
+    flaw = f"; it {pool[target].fitness.missing_rows}" if pool[target].fitness.missing_rows else ""
     return Promote(
         based_on=state.version,
         target=target,
@@ -211,7 +213,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
         locked=tuple(m for m in state.data_members if m not in sync_set),
         proof=proof,
         reporters=tuple(pool),
-        why=(f"has all transactions of {others}" if others else "the only candidate") + _caveat(state, proof),
+        why=(f"has all transactions of {others}" if others else "the only candidate") + _caveat(state, proof) + flaw,
     )
 
 
@@ -275,6 +277,8 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
 def _ineligible(
     state: ClusterState, view: ClusterView, member: str, report: MemberReport, required: GTIDSet
 ) -> Refusal | None:
+    if report.unfit:
+        return Refusal(Reason.NO_TARGET, f"{member} is unfit: {report.unfit}", member)
     if report.errant:
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
     if not state.required_gtids <= report.holds:

@@ -9,6 +9,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.actions import (
     Action,
     BecomeSource,
+    ClearDelay,
     DisableOfflineMode,
     DisconnectReaders,
     EnableWrites,
@@ -97,6 +98,8 @@ def _end_replication(state: ClusterState, seen: MySQLObservation, context: Local
         return None
     stop: tuple[Action, ...] = () if ended else (StopReceiver(),)
     start: tuple[Action, ...] = () if channel.applier_running else (StartApplier(),)
+    if left and seen.by_hand.delay_seconds:
+        start = (ClearDelay(seen.by_hand.delay_seconds),)
     actions = (*stop, *start, *free_applier(context), WaitApplied())
     return LocalPlan(actions, note=f"applies {left} received transactions" if left else "stops receiving")
 

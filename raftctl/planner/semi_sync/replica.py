@@ -7,11 +7,13 @@ import msgspec
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.actions import (
     Action,
     AskPrimary,
+    ClearDelay,
     DisableOfflineMode,
+    DiscardRelayLog,
     Fence,
     ForgetSource,
     KeepSettings,
@@ -89,7 +91,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(kept)
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
-    acknowledging = me in state.sync_set and state.source_acks > 0
+    acknowledging = me in state.sync_set and state.source_acks > 0 and not context.unfit
     if not seen.semi_sync.replica_enabled == seen.relay_log_synced == acknowledging:
         return LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
     is_new = me in state.joining and me not in state.sync_set
@@ -106,12 +108,36 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
         # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
+    if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
+        return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
     # were later removed from the primary. So it first compares its GTIDs with the primary's.
-    compared = me in state.sync_set or context.proofs.primary_executed is not None
-    if not points_to(state, me, seen.channel) or not compared or not context.password_in_use:
+    compared = me in state.sync_set or _is_compared(state, seen, context)
+    if not points_to(state, me, seen.channel) or not compared:
         return _repoint(state, me, seen, context)
+    if not context.password_in_use:
+        return _change_login(state, me, seen, context)
     return _receive(state, me, seen, context)
+
+
+def _is_compared(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
+    """A delayed replica keeps its channel while it compares, so the primary's answer alone proves nothing."""
+    if context.proofs.primary_executed is None:
+        return False
+    if not seen.by_hand.delay_seconds or context.proofs.receiver_epoch == state.epoch:
+        return True
+    return seen.holds <= context.proofs.primary_executed | state.required_gtids | context.errant
+
+
+def _change_login(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Give the receiver the current password. A replica that lags must go on acknowledging meanwhile."""
+    assert seen.channel is not None
+    if me in state.locked or (seen.gtid_received <= seen.gtid_executed and not seen.by_hand.delay_seconds):
+        return _repoint(state, me, seen, context)
+    if not seen.channel.applier_running:
+        return _receive(state, me, seen, context)
+    source = state.source_of(me)
+    return LocalPlan((PointTo(source, keeps_relay_log=True), StartReceiver()), note=f"follows {source}")
 
 
 def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
@@ -165,6 +191,8 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     channel, primary, source = seen.channel, state.primary, state.source_of(me)
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=f"leaves {channel.source}")
+    if seen.by_hand.delay_seconds and (delayed := _repoint_delayed(state, me, seen, context)):
+        return delayed
     if not seen.gtid_received <= seen.gtid_executed:
         start: tuple[Action, ...] = (StartApplier(),) if _can_apply(channel, context) else ()
         actions = (*start, *free_applier(context), WaitApplied())
@@ -172,7 +200,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     known = state.required_gtids | context.errant
     if me in state.sync_set and me not in state.locked and (source != primary or seen.gtid_executed <= known):
         return LocalPlan((PointTo(source), StartReceiver(), StartApplier()), note=f"follows {source}")
-    if points_to(state, me, channel) and context.password_in_use:
+    if points_to(state, me, channel) and context.password_in_use and not seen.by_hand.delay_seconds:
         return LocalPlan((ForgetSource(),), note=f"compares its transactions with {primary} again")
     if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
         # This member may have received transactions that the primary did not have when it answered: ask again.
@@ -191,6 +219,27 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     if me in state.locked:
         return LocalPlan(note=f"waits to be admitted by {primary}")
     return LocalPlan((PointTo(primary), StartReceiver(), StartApplier()), note=f"follows {primary}")
+
+
+def _repoint_delayed(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Change the source without waiting for SOURCE_DELAY. Return None if the usual steps apply.
+
+    The relay log stays if the primary has all of it. Otherwise it has writes that nobody acknowledged, and goes."""
+    channel, primary, held = seen.channel, state.primary, context.proofs.primary_executed
+    if channel is None or seen.gtid_received <= seen.gtid_executed:
+        return None
+    known = state.required_gtids | context.errant
+    if not seen.holds <= known and (held is None or context.proofs.receiver_epoch == state.epoch):
+        return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+    if not seen.holds <= known | (held or GTIDSet()) or channel.applier_error_code:
+        return None if me in state.sync_set else LocalPlan((DiscardRelayLog(),), note="discards its relay log")
+    if held is None and me not in state.sync_set:
+        return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+    if me in state.locked:
+        return LocalPlan(note=f"waits to be admitted by {primary}")
+    source = state.source_of(me)
+    start = () if channel.applier_running else (StartApplier(),)
+    return LocalPlan((*start, PointTo(source, keeps_relay_log=True), StartReceiver()), note=f"follows {source}")
 
 
 def _is_to_be_seeded(state: ClusterState, seen: MySQLObservation, primary_executed: GTIDSet) -> bool:
@@ -228,7 +277,14 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         if me in state.locked:
             return LocalPlan(note=f"waits to be admitted by {state.primary}")
         actions.append(StartReceiver())
-    if _can_apply(channel, context):
+    # After a restart of mysqld, the receiver is stopped too. So a pause holds only what somebody has stopped.
+    is_held = state.paused is not None and channel.receiver is not ReceiverState.OFF and not channel.applier_error_code
+    if is_held and not channel.applier_running and not actions:
+        return LocalPlan(note="its applier was stopped, and stays so until `raftctl resume`")
+    is_data = state.members[me].role is MemberRole.DATA and me not in state.retiring
+    if seen.by_hand.delay_seconds and is_data and channel.receiver is not ReceiverState.OFF and not actions:
+        actions.append(ClearDelay(seen.by_hand.delay_seconds))
+    elif _can_apply(channel, context):
         actions.append(StartApplier())
     if seen.offline_mode:
         actions.append(DisableOfflineMode())

@@ -38,6 +38,8 @@ def request_switchover(
         ]
     if target and (refusal := unknown_target(state, target)):
         return [refusal]
+    if refusal := _feeds_from_outside(state, view):
+        return [refusal]
     going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
     candidates = [target] if target else [m for m in state.data_members if m not in going]
     refusals = {m: unfit(state, view, m) for m in candidates}
@@ -47,6 +49,18 @@ def request_switchover(
     chosen = min(fit, key=lambda m: (-state.members[m].priority, m))
     early = _early(state, view, chosen)
     return BeginSwitchover(based_on=state.version, target=chosen, early=early, why=f"requested by {by}", by=by)
+
+
+def _feeds_from_outside(state: ClusterState, view: ClusterView) -> Refusal | None:
+    """Refuse while a named channel runs on the primary: read-only does not stop it, so it would go on writing."""
+    report = view.up(state, state.primary)
+    seen = report.observation if report else None
+    running = [repr(channel.name) for channel in seen.by_hand.channels if channel.runs] if seen else []
+    if not running:
+        return None
+    text = f"{state.primary} replicates on the channel {', '.join(running)}, which a switchover does not move"
+    hint = "run STOP REPLICA FOR CHANNEL ... there, switch over, then set the channel up on the new primary"
+    return Refusal(Reason.NOT_SUPPORTED, text, state.primary, hint)
 
 
 def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ...]:
@@ -72,6 +86,8 @@ def request_failover(
         return [refusal]
     if target and (refusal := unknown_target(state, target)):
         return [refusal]
+    if target and (told := view.report(state, target)) and told.unfit:
+        return [Refusal(Reason.NO_TARGET, f"{target} is unfit: {told.unfit}", target)]
     if target and target not in state.sync_set:
         text = f"{target} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return [Refusal(Reason.NOT_IN_SYNC_SET, text, target)]
@@ -96,6 +112,8 @@ def _serves(state: ClusterState, view: ClusterView) -> bool:
 
 def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
     """Return why `member` cannot take over in a switchover now, None if it can."""
+    if (told := view.report(state, member)) and (why := told.unfit or told.fitness.missing_rows):
+        return Refusal(Reason.NO_TARGET, f"{member} is unfit: {why}", member)
     if member not in state.sync_set:
         return Refusal(Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set: it acknowledges no writes", member)
     if member in state.locked:

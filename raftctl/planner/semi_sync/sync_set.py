@@ -37,7 +37,8 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
             rests = member in view.resting and len(able_without(state, view, member)) >= state.required_acks
             change = _shrink(state, view, member) or (None if rests else admit(state, view, member))
         elif member in state.sync_set:
-            change = _let_go(state, view, member) if is_to_go(state, member) else _lockout(state, view, member)
+            leaves = _let_go if is_to_go(state, member) else _lockout
+            change = _shut_out(state, view, member) or leaves(state, view, member)
         else:
             change = _grow(state, view, member)
         if change is not None and (state.phase is Phase.STEADY or _is_due_early(state, change)):
@@ -73,7 +74,15 @@ def is_to_go(state: ClusterState, member: str) -> bool:
 def able_without(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas in the sync set, except `member`, that can acknowledge now."""
     rest = _unlocked_replicas(state, without=member)
-    return [m for m in rest if view.up(state, m) and receives(state, view.report(state, m))]
+    return [m for m in rest if (report := view.up(state, m)) and receives(state, report) and not report.unfit]
+
+
+def _shut_out(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
+    """Lock an unfit replica's account, even if writes must then wait: its acknowledgements protect nothing."""
+    report = view.up(state, member)
+    if report is None or not report.unfit:
+        return None
+    return Lockout(based_on=state.version, member=member, why=f"{member} is unfit: {report.unfit}")
 
 
 def _let_go(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
@@ -128,6 +137,8 @@ def _given_up(state: ClusterState, view: ClusterView, member: str) -> str:
     report = view.up(state, member)
     if report and report.needs_rebuild:
         return f"{member} must be rebuilt: {report.needs_rebuild}"
+    if report and report.unfit:
+        return f"{member} is unfit: {report.unfit}"
     helped = members_to_rebuild(state, view)
     if not helped or not _is_gone(state, view, member):
         return ""
@@ -135,7 +146,7 @@ def _given_up(state: ClusterState, view: ClusterView, member: str) -> str:
 
 
 def members_to_rebuild(state: ClusterState, view: ClusterView) -> list[str]:
-    return [m for m in state.sync_set if (report := view.up(state, m)) and report.needs_rebuild]
+    return [m for m in state.sync_set if (report := view.up(state, m)) and (report.needs_rebuild or report.unfit)]
 
 
 def _is_gone(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -221,7 +232,7 @@ def _leave_short(
         members=leavers,
         required_acks=state.required_acks,
         required_gtids=source.gtid_executed,
-        why=f"{', '.join(helped)} must be rebuilt from {state.primary}; writes wait until that is done",
+        why=f"{', '.join(helped)} must be repaired or rebuilt from {state.primary}; writes wait until that is done",
     )
 
 
@@ -233,7 +244,8 @@ def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list
     if source is None:
         return []
     everything = source.gtid_executed | source.gtid_owned
-    observations = {m: _on_disk(view.report(state, m)) for m in members}
+    # The GTIDs of an unfit member prove nothing about its rows.
+    observations = {m: _on_disk(report) for m in members if (report := view.report(state, m)) and not report.unfit}
     # A member that does not acknowledge yet may not have synced its transactions to disk.
     return [m for m, o in observations.items() if o and o.semi_sync.replica_enabled and everything <= o.holds]
 
@@ -289,7 +301,7 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
     stays_out = is_to_go(state, member) and (member in state.sync_set or member == state.leaving)
     if stays_out and not _is_needed_after_all(state, view, member):
         return None
-    if (report.errant or report.needs_rebuild) and member in state.sync_set:
+    if (report.errant or report.needs_rebuild or report.unfit) and member in state.sync_set:
         return None  # it must leave the sync set first; after that, it needs its account for the rebuild
     if member in state.sync_set and not _has_locked(state, view, member):
         return None  # wait for the lock: only then can `_shrink` tell whether writes can go on without this member
@@ -323,7 +335,7 @@ def _tries_to_receive(observation: MySQLObservation) -> bool:
 def _grow(state: ClusterState, view: ClusterView, member: str) -> GrowSyncSet | None:
     report = view.up(state, member)
     observation = _observation(report)
-    if report is None or report.mysql is None or observation is None or report.errant:
+    if report is None or report.mysql is None or observation is None or report.errant or report.unfit:
         return None
     if is_to_go(state, member) and (member in state.rebuilds or not _is_needed_after_all(state, view, member)):
         return None

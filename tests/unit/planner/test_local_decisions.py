@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.fitness import ByHand
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner import actions as do
@@ -62,6 +63,19 @@ class Case(NamedTuple):
 LOOK_FOR_ACCOUNTS = do.CheckAccounts((("db1", ""), ("db2", ""), ("db3", "")))
 
 CASES = {
+    # Replication that somebody has delayed.
+    "a data member loses its delay": Case(
+        STEADY, "db3", a_replica(by_hand=ByHand(delay_seconds=60)), (do.ClearDelay(60),)
+    ),
+    "a delayed replica outside the sync set discards what the primary lacks": Case(
+        ADMITTED,
+        "db3",
+        a_replica(
+            received="A:1-101", channel=a_channel(receiver="OFF"), semi_sync=SILENT, by_hand=ByHand(delay_seconds=60)
+        ),
+        (do.DiscardRelayLog(),),
+        a_context(asked_epoch=1, primary_executed=gtids("A:1-100")),
+    ),
     # The primary.
     "a healthy primary": Case(STEADY, "db1", a_source(), ()),
     "a restarted primary requires acknowledgements before it enables writes": Case(

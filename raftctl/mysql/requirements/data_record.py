@@ -1,0 +1,86 @@
+"""What a member remembers about the completeness of its rows, which GTIDs do not show. No I/O.
+
+A filter that all data members have makes nobody unfit: the DBA has decided that these rows are not protected."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+import msgspec
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.mysql.running_facts import IDEMPOTENT
+
+replace = msgspec.structs.replace
+
+
+class DataRecord(msgspec.Struct, frozen=True):
+    """It outlives restarts of mysqld and of the controller.
+
+    `clone`: when the CLONE began that these data come from, "" if there was none, None if not known yet.
+    `applied_under`: the filters under which this server has applied transactions since then.
+    `applied_under_common`: the same, for the times at which all data members had the filter.
+    `wrote_filtered`: it was the primary while it had a filter, so it may have rows that no other member has.
+    `emptied`: the tables that the CLONE has left empty.
+    `peers`: the last known filters of the other data members. A failover needs them while the primary is silent.
+    `running_channels`: the named channels that ran at the last probe."""
+
+    clone: str | None = None
+    applied_under: tuple[str, ...] = ()
+    applied_under_common: tuple[str, ...] = ()
+    wrote_filtered: bool = False
+    emptied: tuple[str, ...] = ()
+    peers: dict[str, tuple[str, ...]] = {}
+    running_channels: tuple[str, ...] = ()
+
+    def uncommon(self, filters: Iterable[str]) -> list[str]:
+        """Return those of `filters` that another data member is known to lack."""
+        return sorted({one for one in filters if any(one not in theirs for theirs in self.peers.values())})
+
+    def excusing_common(self) -> DataRecord:
+        """Stop holding against this server what all data members filter now. Call it only if all peers are known.
+
+        Otherwise a DBA who removes such a filter everywhere would make all replicas unfit at once."""
+        if not self.applied_under:
+            return self
+        own = tuple(self.uncommon(self.applied_under))
+        common = {*self.applied_under_common, *self.applied_under} - set(own)
+        return replace(self, applied_under=own, applied_under_common=tuple(sorted(common)))
+
+    def cloned(self, clone: str, emptied: Collection[str]) -> DataRecord:
+        """Return the record for data that come from the CLONE `clone`."""
+        if self.clone is None:  # the first look at these data: they are not new
+            return replace(self, clone=clone, emptied=tuple(emptied))
+        return DataRecord(clone=clone, emptied=tuple(emptied), peers=self.peers, running_channels=self.running_channels)
+
+
+class FilterTracker:
+    """Finds the filters under which transactions were applied, from one probe to the next. `in_force`: those now."""
+
+    def __init__(self) -> None:
+        self.in_force: frozenset[str] = frozenset()
+        self._executed: GTIDSet | None = None
+        self._is_last_resort = False  # the primary is lost and the applier has failed, so IDEMPOTENT is the way out
+
+    def forget(self) -> None:
+        """Call this when the server has new data."""
+        self.in_force, self._executed = frozenset(), None
+
+    def note(self, record: DataRecord, seen: MySQLObservation, *, is_primary: bool) -> DataRecord:
+        """Return `record` after the probe `seen`. `is_primary`: the cluster writes to this server."""
+        before, now = self.in_force, frozenset(seen.by_hand.filters)
+        if IDEMPOTENT not in now:
+            channel = seen.channel
+            self._is_last_resort = bool(channel and channel.applier_error_code and channel.receiver != ReceiverState.ON)
+        elif self._is_last_resort:
+            now -= {IDEMPOTENT}
+        executed, self._executed, self.in_force = self._executed, seen.gtid_executed, now
+        if is_primary:  # its rows are the cluster's now, whatever it lacks
+            wrote = record.wrote_filtered or bool(now)
+            return replace(record, applied_under=(), applied_under_common=(), emptied=(), wrote_filtered=wrote)
+        if seen.channel is None or (before | now) <= set(record.applied_under):
+            return record
+        if executed is not None and seen.gtid_executed <= executed:
+            return record
+        return replace(record, applied_under=tuple(sorted({*record.applied_under, *before, *now})))

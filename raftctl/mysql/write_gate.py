@@ -1,0 +1,146 @@
+"""Change an account on a replica without a moment in which a client can write.
+
+MySQL refuses account changes under super_read_only, and without it every account with SUPER or CONNECTION_ADMIN can
+write. So the change runs while all other writers queue for the global read lock. MySQL checks super_read_only again
+when a statement gets its locks, and by then it is ON:
+
+    1  `holder` takes the backup lock.
+    2  The change starts. It becomes a writer in the global lock, and waits for `holder`.
+    3  `blocker` asks for the global read lock. It waits for the change, and every later writer waits behind it.
+    4  `closer` turns super_read_only off and on in one statement. Turning it on waits for the change, too.
+    5  `blocker` is cancelled, before it has flushed any table. `holder` unlocks, so the change runs.
+
+A GRANT on a table checks super_read_only before it takes any lock. So for it, a placeholder first goes through steps
+2 to 4. The GRANT starts while the other writers queue, and the placeholder is cancelled.
+
+If raftctl dies at any step, mysqld still finishes the statement of `closer`."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from typing import Final
+
+from raftctl.mysql.client import Argument, Connection, connect
+from raftctl.mysql.errors import LockWaitTimeout, NotVerified, ReadOnly
+from raftctl.mysql.sessions import WATCHER, kill
+
+_QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
+_STATE: Final = "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID = %s"
+_OWNERS: Final = """SELECT COUNT(DISTINCT OWNER_THREAD_ID) FROM performance_schema.metadata_locks
+WHERE OBJECT_TYPE = %s AND LOCK_TYPE = %s AND LOCK_STATUS = 'GRANTED'"""
+_FOR_BACKUP_LOCK: Final = "Waiting for backup lock"
+_FOR_GLOBAL_LOCK: Final = "Waiting for global read lock"
+# Not simply ON: Group Replication may turn read_only off at any moment.
+CLOSE: Final = "GLOBAL super_read_only = @@GLOBAL.read_only"
+
+
+@dataclasses.dataclass(frozen=True)
+class WriteGate:
+    """Runs account statements in the session `conn`, on a server with super_read_only."""
+
+    conn: Connection
+    holder: Connection
+    blocker: Connection
+    closer: Connection
+    spare: Connection
+
+    def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
+        """Like `Connection.execute`. Raises LockWaitTimeout if a backup or a long statement is in the way."""
+        with ThreadPoolExecutor(4, thread_name_prefix="gate") as threads:
+            self.holder.execute("LOCK INSTANCE FOR BACKUP")
+            started: list[Future[int]] = []
+
+            def start() -> Future[int]:
+                started.append(threads.submit(self.conn.execute, sql, args, timeout=timeout))
+                return started[-1]
+
+            try:
+                try:
+                    self._park(self.conn, start())
+                except ReadOnly:
+                    self._park(self.conn, self._start_behind_placeholder(threads, start))
+                closing = self._open(threads)
+            except BaseException:
+                self._cancel(self.conn, started[-1])
+                raise
+            finally:
+                if self.holder.is_open:
+                    self.holder.execute("UNLOCK INSTANCE")
+            closing.result()
+            return started[-1].result()
+
+    def _park(self, session: Connection, running: Future[int]) -> None:
+        self._await(session, _FOR_BACKUP_LOCK, running)
+        self._await_alone("BACKUP LOCK", "SHARED", "a backup")
+
+    def _start_behind_placeholder(self, threads: ThreadPoolExecutor, start: Callable[[], Future[int]]) -> Future[int]:
+        placeholder = threads.submit(self.spare.execute, "DROP USER IF EXISTS raftctl_placeholder@nowhere")
+        try:
+            self._park(self.spare, placeholder)
+            closing = self._open(threads)
+            change = start()
+            self._await(self.conn, _FOR_GLOBAL_LOCK, change)
+        finally:
+            self._cancel(self.spare, placeholder)
+        closing.result()
+        return change
+
+    def _open(self, threads: ThreadPoolExecutor) -> Future[int]:
+        """Turn super_read_only off behind the global read lock. Return the statement that turns it on again."""
+        blocking = threads.submit(self.blocker.execute, "FLUSH TABLES WITH READ LOCK")
+        try:
+            self._await(self.blocker, _FOR_GLOBAL_LOCK, blocking)
+            self._await_alone("GLOBAL", "INTENTION_EXCLUSIVE", "a long statement of the applier")
+            closing = threads.submit(self.closer.execute, f"SET GLOBAL super_read_only = OFF, {CLOSE}")
+            self._await(self.closer, _FOR_GLOBAL_LOCK, closing)
+            return closing
+        finally:
+            self._cancel(self.blocker, blocking)
+            if self.blocker.is_open:
+                self.blocker.execute("UNLOCK TABLES")
+
+    def _await(self, session: Connection, state: str, running: Future[int]) -> None:
+        """Wait until the statement `running` of `session` waits in `state`, or has ended. Raises its error."""
+
+        def has_arrived() -> bool:
+            return running.done() or self.holder.scalar(_STATE, (session.thread_id,)) == state
+
+        try:
+            self.holder.wait_until(state, has_arrived, _QUEUE_SECONDS)
+        except NotVerified:
+            raise self._blocked("a lock, such as that of a backup,") from None
+        if running.done():
+            running.result()
+
+    def _await_alone(self, lock: str, kind: str, other: str) -> None:
+        """Wait until only the gate's own session holds this metadata lock. `other` says who else may hold it."""
+        try:
+            self.holder.wait_until(lock, lambda: self.holder.scalar(_OWNERS, (lock, kind)) <= 1, _QUEUE_SECONDS)
+        except NotVerified:
+            raise self._blocked(other) from None
+
+    def _cancel(self, session: Connection, running: Future[int]) -> None:
+        while not running.done():  # a KILL that overtakes the statement has no effect
+            kill(self.holder, session.thread_id, only_query=True)
+            wait([running], timeout=0.05)
+
+    def _blocked(self, what: str) -> LockWaitTimeout:
+        text = f"{self.conn.endpoint}: {what} blocks the change of an account"
+        return LockWaitTimeout(text, hint="try again when it has ended")
+
+
+@contextlib.contextmanager
+def write_gate(conn: Connection) -> Iterator[WriteGate]:
+    """Open the further sessions that a WriteGate needs, with the account of `conn`. Raises MySQLError."""
+    endpoint = dataclasses.replace(conn.endpoint, program=WATCHER)
+    with contextlib.ExitStack() as stack:
+        holder, blocker, closer, spare = (
+            stack.enter_context(connect(endpoint, connect_timeout=conn.timeout, timeout=conn.timeout)) for _ in range(4)
+        )
+        holder.execute("SET SESSION lock_wait_timeout = 1")
+        blocker.execute("SET SESSION lock_wait_timeout = %s", (max(int(conn.timeout), 1),))
+        spare.execute("SET SESSION sql_log_bin = 0")
+        yield WriteGate(conn, holder, blocker, closer, spare)
