@@ -71,6 +71,8 @@ class Event(enum.StrEnum):
     HELD_BACK = "held-back", Severity.WARNING
     FENCED = "fenced", Severity.WARNING
     FENCING_FAILED = "fencing-failed", Severity.CRITICAL
+    MYSQLD_KILLED = "mysqld-killed", Severity.WARNING
+    WRITES_HELD = "writes-held", Severity.CRITICAL
     FENCE_FROM_OUTSIDE = "fence-from-outside", Severity.WARNING
     SETTINGS_RESTORED = "settings-restored", Severity.WARNING
     OUTSIDER_COUNTED = "outsider-counted", Severity.WARNING

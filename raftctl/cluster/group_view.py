@@ -45,9 +45,28 @@ class GroupView(msgspec.Struct, frozen=True):
     gtid_received: GTIDSet = GTIDSet()
     settings: dict[str, str] = {}  # this server's `group_replication_*` variables, named without that prefix
     applier_errors: tuple[int, ...] = ()  # codes of the errors with which this server's applier has stopped
+    schema_change: str = ""  # a table that a running statement changes here, also in the applier
+    # The next two fields are read only on a server that is not ONLINE.
+    error: str = ""  # MySQL's message about what has stopped the applier or the recovery
+    failed_at: str = ""  # when the applier stopped with an error, by the server's clock
     # The next two fields are read only on a primary that reaches all members.
     waiting_commits: int = 0  # commits that have been waiting for 2 seconds or more
     waiting_probes: int = 0  # empty test transactions (FlushPendingAcks) that have been waiting as long
+    # The server's controller adds the next three fields (`planner.group.record`).
+    is_foreign: bool = False  # the server is or was in a second group, which somebody bootstrapped by hand
+    foreign_gtids: GTIDSet | None = None  # the transactions of that group; None until the server has left it
+    was_whole: bool = False  # since the cluster began or `force-members` ran, the group has had enough members
+
+    @property
+    def origin(self) -> int:
+        """When the group was bootstrapped, as a number. 0 outside a group."""
+        start = self.view_id.partition(":")[0]
+        return int(start) if self.members and start.isdigit() else 0
+
+    @property
+    def is_first_view(self) -> bool:
+        """Whether this server has bootstrapped the group, and no other one has joined it yet."""
+        return self.view_id.endswith(":1")
 
     @property
     def state(self) -> GroupState:
@@ -69,12 +88,12 @@ class GroupView(msgspec.Struct, frozen=True):
 
     @property
     def has_majority(self) -> bool:
-        """Whether this server sees a majority of the group.
+        """Whether this server sees a majority of the cluster's group.
 
         If False, commits hang, although the server still shows ONLINE, PRIMARY and super_read_only = OFF.
         True does not prove that the server can commit. After a network failure ends, an expelled server still
         sees a full group for some seconds. Only its outdated `view_id` shows that it was expelled."""
-        if self.state not in (GroupState.ONLINE, GroupState.RECOVERING):
+        if self.is_foreign or self.state not in (GroupState.ONLINE, GroupState.RECOVERING):
             return False
         return 2 * self.reachable > len(self.members)
 

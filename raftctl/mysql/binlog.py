@@ -161,6 +161,10 @@ class BinlogFile:
             offset = event.end
         return event
 
+    def time_at(self, offset: int) -> int:
+        """Return the Unix time in the header of the event at `offset`."""
+        return int(_HEADER.unpack(self._part(offset, offset + _HEADER.size))[0])
+
     def copy(self, begin: int, end: int, out: BinaryIO) -> None:
         """Append the bytes from `begin` to `end` to the file `out`.
 

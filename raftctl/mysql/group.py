@@ -23,6 +23,7 @@ from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Endpoint, Row, connect
 from raftctl.mysql.errors import NotVerified
 from raftctl.mysql.fencing import allow_writes
+from raftctl.mysql.group_logs import explained, read_errors
 from raftctl.mysql.observe import ACCOUNTS_LOCKED
 from raftctl.mysql.relay_log import UNSYNCED_EVENTS
 from raftctl.secret import Secret
@@ -49,6 +50,16 @@ SHOWN_SETTINGS: Final = (
     "recovery_ssl_ca",
 )
 
+# ALTER TABLE and OPTIMIZE TABLE hold one of the first two locks while they work. An idle session with such a lock has
+# run FLUSH TABLES ... FOR EXPORT. Most statements that need the third lock end at once.
+_SCHEMA_CHANGE = """
+SELECT MAX(CONCAT(held.OBJECT_SCHEMA, '.', held.OBJECT_NAME)) FROM performance_schema.metadata_locks AS held
+STRAIGHT_JOIN performance_schema.threads AS thread ON thread.THREAD_ID = held.OWNER_THREAD_ID
+WHERE held.OBJECT_TYPE = 'TABLE' AND held.LOCK_STATUS = 'GRANTED' AND thread.PROCESSLIST_COMMAND <> 'Sleep'
+  AND held.LOCK_TYPE IN ('SHARED_UPGRADABLE', 'SHARED_NO_WRITE', 'EXCLUSIVE')
+  AND (held.LOCK_TYPE <> 'EXCLUSIVE' OR thread.PROCESSLIST_TIME >= 2)
+"""
+
 _OWN = f"""
 SELECT @@server_uuid AS server_uuid, own.VIEW_ID AS view_id, own.COUNT_TRANSACTIONS_IN_QUEUE AS certifier_queue,
        own.COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE AS applier_queue, own.COUNT_CONFLICTS_DETECTED AS conflicts,
@@ -61,7 +72,8 @@ SELECT @@server_uuid AS server_uuid, own.VIEW_ID AS view_id, own.COUNT_TRANSACTI
         WHERE CHANNEL_NAME = 'group_replication_applier' AND APPLYING_TRANSACTION <> '') AS applying_s,
        (SELECT GROUP_CONCAT(DISTINCT LAST_ERROR_NUMBER) FROM performance_schema.replication_applier_status_by_worker
         WHERE CHANNEL_NAME IN ('group_replication_applier', 'group_replication_recovery') AND LAST_ERROR_NUMBER <> 0)
-        AS applier_errors
+        AS applier_errors,
+       ({_SCHEMA_CHANGE}) AS schema_change
 FROM performance_schema.global_status AS one_row
 LEFT JOIN performance_schema.replication_group_member_stats AS own ON own.MEMBER_ID = @@server_uuid
 LEFT JOIN performance_schema.replication_connection_status AS channel
@@ -122,6 +134,10 @@ def read_view(conn: Connection, *, timeout: float | None = None) -> GroupView:
     own = conn.query(_OWN, timeout=timeout)[0]
     # Read the members in a separate query: `_OWN` blocks while the server leaves, and would then miss some members.
     view = parse_view(own, conn.query(_MEMBERS, timeout=timeout))
+    if view.is_primary and not view.view_id:  # a group has begun between the two queries
+        view = parse_view(conn.query(_OWN, timeout=timeout)[0], conn.query(_MEMBERS, timeout=timeout))
+    if view.state is not GroupState.ONLINE:
+        view = read_errors(conn, view, timeout=timeout)
     is_alone = view.has_majority and len(view.members) == 1
     if not is_alone and not (view.is_primary and view.reachable == len(view.members)):
         return view
@@ -153,6 +169,7 @@ def parse_view(own: Row, members: Sequence[Row]) -> GroupView:
         gtid_received=GTIDSet.parse(own["gtid_received"] or ""),
         settings=msgspec.json.decode(own["settings"] or "{}"),
         applier_errors=tuple(sorted(int(code) for code in (own["applier_errors"] or "").split(",") if code)),
+        schema_change=own["schema_change"] or "",
     )
 
 
@@ -357,7 +374,8 @@ def _must_start(conn: Connection, *, timeout: float) -> bool:
 def _start(conn: Connection, account: GroupAccount, *, timeout: float) -> None:
     _clear_forced_members(conn, timeout=timeout)
     use_account(conn, account, timeout=timeout)  # an account given to START could not be changed later
-    conn.execute("START GROUP_REPLICATION", timeout=timeout)
+    with explained(conn):
+        conn.execute("START GROUP_REPLICATION", timeout=timeout)
 
 
 def _require_majority(conn: Connection, *, timeout: float) -> None:

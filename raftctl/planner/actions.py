@@ -198,6 +198,9 @@ class Rebuild(Action, frozen=True):
 
     donor: str
     why: str
+    foreign: GTIDSet = (
+        GTIDSet()
+    )  # transactions to save although the donor has these GTIDs: it has other ones under them
 
 
 # --- Group Replication ------------------------------------------------------------------------------
@@ -208,7 +211,9 @@ class GroupAction(Action, frozen=True):
 
 
 class FoundGroup(GroupAction, frozen=True):
-    """Create the group, with this server as its only member."""
+    """Create the group, with this server as its only member. `offline`: refuse clients first."""
+
+    offline: bool = False
 
 
 class JoinGroup(GroupAction, frozen=True):
@@ -245,7 +250,23 @@ class UseGroupAccount(GroupAction, frozen=True):
 
 
 class ForceGroup(GroupAction, frozen=True):
-    """Continue as the only member of a group that has lost its majority."""
+    """Continue as the only member of a group that has lost its majority. `offline`: refuse clients first."""
+
+    offline: bool = False
+
+
+class HoldWrites(GroupAction, frozen=True):
+    """Make a primary read-only, because its group has too few members."""
+
+
+class UnlockAccounts(GroupAction, frozen=True):
+    """Unlock these members' replication accounts. If one is locked or missing, end the backups that prevent that."""
+
+    members: tuple[str, ...]
+
+
+class EndTransactions(GroupAction, frozen=True):
+    """End the long transactions and statements for which MySQL's change of primary waits."""
 
 
 OPENING = (  # the actions that allow writes, replication or acknowledgements
@@ -302,4 +323,7 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     ChangeGroupSettings: "change Group Replication settings",
     UseGroupAccount: "set the Group Replication password",
     ForceGroup: "continue as the only member of the MySQL group",
+    HoldWrites: "make mysqld read-only",
+    UnlockAccounts: "unlock replication accounts",
+    EndTransactions: "kill the sessions that block the switchover",
 }

@@ -27,9 +27,19 @@ _WAITING: Final = (
     do.EndQueries,
     do.FlushPendingAcks,
     do.DisconnectReaders,
+    do.EndTransactions,
+    do.UnlockAccounts,
 )
 # Safety depends on these, or clients wait for them.
-_URGENT: Final = (do.StopReceiver, do.StopWriting, do.LeaveGroup, do.LockAccounts, do.BecomeSource, do.ForceGroup)
+_URGENT: Final = (
+    do.StopReceiver,
+    do.StopWriting,
+    do.LeaveGroup,
+    do.LockAccounts,
+    do.BecomeSource,
+    do.ForceGroup,
+    do.HoldWrites,
+)
 
 
 @dataclasses.dataclass

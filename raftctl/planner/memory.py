@@ -32,6 +32,7 @@ from raftctl.planner.actions import (
 )
 from raftctl.planner.backoff import ActionBackoff
 from raftctl.planner.engines import MysqldRules, rules_for
+from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.harmless import Findings, amend
 from raftctl.planner.outside_acks import OutsideAcks
 from raftctl.planner.pace import RETRY_SECONDS, Pace
@@ -127,6 +128,7 @@ class Memory:
         self._closed = closed_primary()
         self._applier_backoff = ApplierRetryBackoff()
         self._join_backoff = JoinBackoff()
+        self._group = GroupMemory()
 
     # --- observing -------------------------------------------------------------------------------------
 
@@ -152,7 +154,9 @@ class Memory:
             detector.note(seen, now)
         self._stalled_group.note(seen if known.disk_waits_seconds < DISK_WAITS_SECONDS else None, now)
         self._backoff.note(state.version, now)
-        context = self._context(state, known, now)
+        if probe.state is MySQLState.DOWN or known.started_read_only:
+            self._group.mysqld_starts()
+        context = self._group.observed(state, seen, self._context(state, known, now), now)
         plan, rules = LocalPlan(note=probe.error), self._rules(state.engine)
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
@@ -181,11 +185,7 @@ class Memory:
             has_successor = state.is_failover_automatic and can_commit(state, replicas)
             is_failed = self._me == state.primary and (has_successor or hangs)
             return (Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
-        # A failover never kills the mysqld that it promotes, because some writes may exist only in its memory.
-        # In a group of two, killing that mysqld could also let the other member accept writes.
-        group_is_lost = state.phase is Phase.FAILOVER and state.target != self._me and (hangs or not known.killed)
-        is_failed_primary = hangs and state.primary == self._me and state.is_failover_automatic
-        must_end = self._me in state.locked or group_is_lost or is_failed_primary
+        must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)
         return (LeaveGroup(kill=True),) if known.confirmed and must_end else ()
 
     def _context(self, state: ClusterState, known: Circumstances, now: float) -> LocalContext:
@@ -261,9 +261,9 @@ class Memory:
         return MySQLFacts(
             self._rules(state.engine).describe(state, self._me, seen),
             seen,
-            error=self._error(plan),
             errant=(plan.errant | (errant & seen.gtid_executed)) - known.findings.harmless,
             harmless=known.findings.harmless,
+            error=self._error(plan) or self._group.error,
             disk_waits_seconds=known.disk_waits_seconds,
             disk_full=known.disk_full,
             damage=known.damage,
@@ -327,6 +327,7 @@ class Memory:
         self.failure, self._lock_wait = "", False
         self._backoff.ends(action, None)
         self.proofs = self.proofs.done(action, epoch, answer)
+        self._group.done(action)
         if isinstance(action, FlushPendingAcks):
             self._commits.acks_flushed(now)
             self._slow_group.acks_flushed(now)
@@ -338,6 +339,7 @@ class Memory:
         self.failure, self._lock_wait = f"cannot {GOALS[type(action)]}: {error}", lock_wait
         self._backoff.ends(action, self.failure)
         self.proofs = self.proofs.failed(action)
+        self._group.failed(action, error)
 
     def accounts_changed(self) -> None:
         """Let the next plan create the replication accounts again.

@@ -78,6 +78,14 @@ class LocalContext(msgspec.Struct, frozen=True):
     unfit: bool = False
     rebuildable: bool = False
 
+    # Only in a MySQL group (`planner.group.memory`)
+    group_error: str = ""  # the last error of a member that is not ONLINE
+    applier_fails_for_good: bool = False  # again and again at the same transaction
+    may_rebuild: bool = True  # the pause after the last rebuild for such a failure is over
+    writes_held: bool = False  # the primary is read-only because its group had too few members
+    switchover_seconds: float = 0.0  # how long the change of primary has lasted
+    plugin_hangs: bool = False  # START or STOP GROUP_REPLICATION does not end
+
 
 class LocalPlan(msgspec.Struct, frozen=True):
     """What a controller does with its mysqld now.

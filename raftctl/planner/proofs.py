@@ -24,6 +24,7 @@ from raftctl.planner.actions import (
     StartReceiver,
     StopReceiver,
     StopWriting,
+    UnlockAccounts,
 )
 
 replace = msgspec.structs.replace
@@ -83,7 +84,7 @@ class Proofs(msgspec.Struct, frozen=True):
     def failed(self, action: Action) -> Proofs:
         """Return a copy that omits the facts that are uncertain after `action` has failed."""
         match action:
-            case LockAccounts() | KeepAccounts():
+            case LockAccounts() | KeepAccounts() | UnlockAccounts():
                 return replace(self, locked=None)
             case BecomeSource():
                 return replace(self, source_acks=None)

@@ -85,6 +85,7 @@ def test_a_frozen_mysqld_is_replaced_and_restarted(stage: Stage) -> None:
         stage.wait_new_primary(old)
         assert writer.wait_for(20, 60), stage.story()
         stage.wait_healthy()
+    assert stage.wait_for_entries("mysqld-killed", old)
     stage.verify(writer)
 
 
@@ -138,7 +139,7 @@ def test_the_group_is_founded_again_after_a_complete_outage(stage: Stage) -> Non
 
 
 def test_a_member_is_cut_off_as_soon_as_it_has_to_found_the_group(stage: Stage) -> None:
-    """It accepts writes alone. The others do not found another group, and join it later."""
+    """It accepts no writes alone. The others do not found another group, and join it later."""
     epoch = stage.status().epoch or 0
     names = stage.sandbox.layout.names
     with stage.writing() as writer:
@@ -147,9 +148,12 @@ def test_a_member_is_cut_off_as_soon_as_it_has_to_found_the_group(stage: Stage) 
         founder = stage.wait(lambda s: s.primary and (s.epoch or 0) > epoch, "a founder").primary
         assert founder
         stage.sandbox.partition([[founder]], one_way=False)
-        assert writer.wait_for(20, 60), stage.story()
+        with connect(stage.own_endpoint(founder), connect_timeout=10.0, timeout=30.0) as conn:
+            wait_until(lambda: read_view(conn).state is GroupState.ONLINE, what="its group", timeout=60)
+        assert not stage.takes_a_write(founder)
         assert stage.status().primary == founder
         stage.sandbox.heal()
+        assert writer.wait_for(20, 90), stage.story()
         stage.wait_healthy()
     stage.verify(writer)
 

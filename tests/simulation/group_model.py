@@ -56,7 +56,8 @@ class Server(NamedTuple):
     0 outside; `changes`: how often the members of the group have changed. `closed`: clients wait (offline_mode).
     `accounts`, `locks`: the members that have an account here, and those whose account is locked. `copies`: how often a
     CLONE replaced its data. `proofs`, `knows`: what its controller has proven, and the newest state that it has, as
-    numbers in `Log`. `killed`: its controller has killed it in the epoch of that state."""
+    numbers in `Log`. `killed`: its controller has killed it in the epoch of that state. `held`: its controller has made
+    it read-only as a primary. `forged`: transactions from a second group, under GTIDs that the real one uses too."""
 
     disk: int = 1
     memory: int = 0
@@ -71,6 +72,8 @@ class Server(NamedTuple):
     proofs: int = 0
     knows: int = 0
     killed: bool = False
+    held: bool = False
+    forged: int = 0
 
     @property
     def holds(self) -> int:
@@ -85,7 +88,9 @@ class Model(NamedTuple):
     ever were. `names`: the name of each founding's group. `crashes`, `cuts`, `writes`, `wishes`, `strays`, `forces`,
     `stops`: how many may still happen. A wish is a person's request to change a member. A stray is a transaction that
     somebody writes to a server outside of any group. `forces`: `raftctl force-members`. `stops`: STOP
-    GROUP_REPLICATION."""
+    GROUP_REPLICATION. `strict`: the policy `strict` is in force.
+
+    A stray may also be written in a second group, which has ended again."""
 
     state: int
     servers: tuple[Server, ...]
@@ -102,6 +107,7 @@ class Model(NamedTuple):
     strays: int = 0
     forces: int = 0
     stops: int = 0
+    strict: int = 0
 
     def with_server(self, me: int, **changes: object) -> Model:
         servers = list(self.servers)
@@ -167,12 +173,11 @@ class Log:
         """Return the report of this member, and what its controller does."""
         own = model.servers[me]
         reaches = sum(connects(model, me, i) << i for i in members_of(own.view))
-        key = (me, own._replace(memory=bool(own.memory), disk=own.holds, accounts=0, locks=0), reaches)
+        key = (me, own._replace(memory=bool(own.memory), disk=own.holds, accounts=0, locks=0), reaches, model.strict)
         if key not in self._plans:
             state, seen = self.states[own.knows], observe(model, me)
-            context = LocalContext(
-                confirmed=True, lease_valid=False, proofs=self.proofs[own.proofs].in_epoch(state.epoch)
-            )
+            proofs, held = self.proofs[own.proofs].in_epoch(state.epoch), own.held and own.primary == me
+            context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, writes_held=held)
             plan = self.rules.decide_local(state, NAMES[me], seen, context)
             promised = self.rules.promised_epoch(state, NAMES[me], seen, context)
             report = MemberReport(
@@ -183,7 +188,7 @@ class Log:
                 fenced_epoch=promised,
                 holds=seen.holds if promised else gtids(0),
                 killed=own.killed,
-                mysql=MySQLFacts(local.describe(state, NAMES[me], seen), seen),
+                mysql=MySQLFacts(local.describe(state, NAMES[me], seen), seen, errant=plan.errant),
             )
             actions = tuple(action for action in plan.actions if not isinstance(action, ABOUT_CLIENTS))
             self._plans[key] = self._number(self.reports, report, ("report", key)), actions
@@ -291,6 +296,8 @@ def written(model: Model, me: int) -> Model:
     lost = model.acknowledged & ~model.servers[me].holds
     if lost:
         raise Violation("lost-write", f"{NAMES[me]} accepts writes without {gtids(lost)}")
+    if model.strict and model.servers[me].view == 1 << me and model.servers[me].changes == 1:
+        raise Violation("lone-write", f"{NAMES[me]} acknowledges a write before anybody has joined its group")
     new = following(model.servers[me].holds, model.names[model.servers[me].group])
     if new & model.written:
         raise Violation("reused-gtid", f"{NAMES[me]} gives {gtids(new)} to another transaction")
@@ -325,7 +332,7 @@ def _held_by(model: Model, members: list[int]) -> int:
 
 def killed(model: Model, me: int) -> Model:
     """Kill mysqld. It starts again, outside of any group."""
-    return model.with_server(me, view=0, memory=0, closed=False, proofs=0)
+    return model.with_server(me, view=0, memory=0, closed=False, held=False, proofs=0)
 
 
 def expelled(model: Model, me: int, lost: int) -> Model:
@@ -360,6 +367,7 @@ def observe(model: Model, me: int) -> MySQLObservation:
         for i in members_of(own.view)
     )
     writable = bool(own.view) and own.primary == me and not own.memory  # it applies what it has received first
+    writable = writable and not own.held
     return replace(
         a_replica(),
         server_uuid=uuid_of(model, me),
@@ -371,7 +379,15 @@ def observe(model: Model, me: int) -> MySQLObservation:
         channel=None,
         semi_sync=a_semi_sync(replica_enabled=False, replica_status=False),
         relay_log_synced=False,
-        group=GroupView(uuid_of(model, me), view_id=f"{own.group}:{own.changes}", members=view),
+        group=GroupView(
+            uuid_of(model, me),
+            view_id=f"{own.group}:{own.changes}",
+            members=view,
+            applier_queue=int(bool(own.memory)),
+            is_foreign=bool(own.forged),
+            foreign_gtids=gtids(own.forged) if own.forged else None,
+            was_whole=bool(model.strict),
+        ),
     )
 
 
@@ -406,15 +422,23 @@ def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
         case do.LeaveGroup(kill=kill):
             model = killed(model, me).with_server(me, killed=True) if kill else left(model, me)
             own = model.servers[me]
-        case do.FoundGroup():
+        case do.FoundGroup(offline):
+            if own.forged & model.acknowledged:
+                raise Violation("lost-write", f"{NAMES[me]} has other transactions under {gtids(own.forged)}")
             model = model.with_server(me, group=len(model.names), view=1 << me, primary=me, changes=1)
+            model = model.with_server(me, closed=own.closed or offline, held=False, forged=0)
             model = model._replace(names=(*model.names, log.name_number(state)))
         case do.JoinGroup():
             return joined(model, log, me, action)
-        case do.ForceGroup():
+        case do.ForceGroup(offline):
             if has_majority(model, me):
                 return model
             model = model.with_server(me, view=1 << me, primary=me, changes=own.changes + 1)
+            model = model.with_server(me, closed=own.closed or offline)
+        case do.HoldWrites():
+            model = model.with_server(me, closed=True, held=True)
+        case do.EnableWrites():
+            model = model.with_server(me, held=False)
         case do.BecomePrimary():
             if not has_majority(model, me):
                 return model
@@ -433,7 +457,7 @@ def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
                 return model
             donor = model.servers[source]
             copy = {"disk": donor.holds, "accounts": donor.accounts, "locks": donor.locks, "copies": own.copies + 1}
-            return killed(model, me).with_server(me, **copy)
+            return killed(model, me).with_server(me, forged=0, **copy)
         case _:
             return model
     return model.with_server(me, proofs=log.proofs_number(log.proofs[own.proofs].done(action, state.epoch, answer)))
@@ -451,6 +475,8 @@ def joined(model: Model, log: Log, me: int, action: do.Action) -> Model:
         admits = all(not model.servers[i].locks >> me & 1 for i in group)
         if not admits or model.servers[me].holds & ~held:
             continue
+        if own.forged:
+            raise Violation("different-data", f"{NAMES[me]} joins with other transactions under {gtids(own.forged)}")
         one = model.servers[seed]
         for i in group:
             model = model.with_server(i, view=one.view | 1 << me, changes=one.changes + 1)
@@ -462,6 +488,7 @@ def joined(model: Model, log: Log, me: int, action: do.Action) -> Model:
             changes=one.changes + 1,
             disk=held,
             closed=True,
+            held=False,
             proofs=proofs,
         )
     return model.with_server(me, proofs=proofs)
@@ -487,10 +514,10 @@ def forced(model: Model, log: Log, target: int) -> Model:
     )
     after, outcome = apply(state, command, 1)
     assert outcome.applied, outcome
-    kept = model.acknowledged & model.servers[target].disk  # the plan said what is lost
+    kept = model.acknowledged & model.servers[target].disk & ~model.servers[target].forged  # the plan said what is lost
     for i in survivors:
         model = killed(model, i)
-    return model._replace(state=log.number_of(after), acknowledged=kept, forces=model.forces - 1)
+    return model._replace(state=log.number_of(after), acknowledged=kept, forces=model.forces - 1, strict=0)
 
 
 def _probe(model: Model, log: Log, me: int) -> SurvivorProbe:
@@ -524,8 +551,11 @@ def successors(model: Model, log: Log) -> Iterator[tuple[str, Model]]:
                     f"somebody writes to {name}",
                     model.with_server(me, disk=own.disk | stray)._replace(strays=model.strays - 1),
                 )
+                forged = following(own.disk, model.names[own.group])
+                after = model.with_server(me, disk=own.disk | forged, forged=own.forged | forged)
+                yield f"somebody writes to {name} in a second group", after._replace(strays=model.strays - 1)
             continue
-        if model.writes and leads(model, me) and not own.closed:
+        if model.writes and leads(model, me) and not (own.closed or own.held):
             yield f"{name} acknowledges a write", written(model, me)
         if model.stops:
             yield f"somebody stops {name}'s group", left(model, me)._replace(stops=model.stops - 1)
@@ -644,12 +674,16 @@ class Lives:
     stuck: tuple[int, ...] = ()
 
 
-def live(seeds: Iterable[int], *, size: int, rules: GroupRules | None = None, wishes: int = 0) -> Lives:
+def live(
+    seeds: Iterable[int], *, size: int, rules: GroupRules | None = None, wishes: int = 0, strict: int = 0
+) -> Lives:
     """Take random steps, then let everybody finish. Stop at the first violation.
 
     If somebody wrote to a server or forced the membership, the data may have diverged. Then a person decides."""
     log, stuck = Log(rules or GroupRules()), []
-    first = start(log, size=size, crashes=6, cuts=2, writes=4, wishes=wishes, strays=1, forces=1, stops=2)
+    first = start(
+        log, size=size, crashes=6, cuts=2, writes=4, wishes=wishes, strays=1, forces=1, stops=2, strict=strict
+    )
     for seed in seeds:
         rng, model, trace = random.Random(seed), first, []
         try:
@@ -675,7 +709,8 @@ def is_open(model: Model, log: Log) -> bool:
     inside = mask_of(state.data_members)
     complete = all(own.view == (inside if inside >> i & 1 else 0) for i, own in enumerate(model.servers))
     changing = state.joining or state.leaving or state.retiring or state.rebuilds
-    return complete and not changing and any(leads(model, i) and not own.closed for i, own in enumerate(model.servers))
+    accepts = any(leads(model, i) and not (own.closed or own.held) for i, own in enumerate(model.servers))
+    return complete and not changing and accepts
 
 
 def _way(ways: dict[int, tuple[int, str]], end: int) -> tuple[str, ...]:

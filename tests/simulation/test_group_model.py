@@ -3,6 +3,8 @@
 Check `lost-write`: a primary accepts writes without an acknowledged transaction. So it also finds two groups that
 both acknowledge. A forced membership may lose writes, but only those that it announces.
 Check `reused-gtid`: a new transaction has the GTID of another one, which a lost member may still have.
+Check `different-data`: a member joins with transactions from a second group.
+Check `lone-write`: with the policy `strict`, a member acknowledges a write in a new group that nobody has joined.
 Every life must end in an open group with all members.
 
 The tests also break rules on purpose, to prove that the model finds what they prevent.
@@ -20,7 +22,7 @@ from raftctl.cluster.commands import Admit, Lockout, Promote
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.actions import ForceGroup
+from raftctl.planner.actions import ForceGroup, FoundGroup
 from raftctl.planner.group.leader import Verdict
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.view import ClusterView
@@ -57,6 +59,14 @@ def test_no_interleaving_with_changes_of_members_loses_a_write() -> None:
 def test_every_life_with_changes_of_members_ends_in_an_open_group(size: int) -> None:
     """Members are added, removed, rebuilt and made async or data at any moment."""
     lives = live(SEEDS, size=size, wishes=4)
+    assert lives.violation is None, "\n".join((*lives.trace, str(lives.violation)))
+    assert lives.stuck == ()
+
+
+@pytest.mark.parametrize("size", [2, 3])
+@pytest.mark.search
+def test_every_life_with_the_policy_strict_ends_in_an_open_group(size: int) -> None:
+    lives = live(SEEDS, size=size, strict=1)
     assert lives.violation is None, "\n".join((*lives.trace, str(lives.violation)))
     assert lives.stuck == ()
 
@@ -175,6 +185,23 @@ class TrustsEveryExit(GroupRules):
         return super().decide(state, replace(view, members=members))
 
 
+class TrustsEqualGtids(GroupRules):
+    """A member that was in a second group is judged by its GTIDs."""
+
+    def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+        assert seen.group
+        group = replace(seen.group, is_foreign=False, foreign_gtids=None)
+        return super().decide_local(state, me, replace(seen, group=group), context)
+
+
+class BootstrapsWithClients(GroupRules):
+    """With the policy `strict`, clients may connect while a member bootstraps the group."""
+
+    def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+        plan = super().decide_local(state, me, seen, context)
+        return LocalPlan((FoundGroup(),)) if FoundGroup(offline=True) in plan.actions else plan
+
+
 ALL = "db1 db2 db3 settle"
 # db1 is cut off in the old group, and db2 and db3 have founded another one.
 CUT_OFF = (
@@ -233,7 +260,20 @@ OTHER_OF_TWO = ("db2 is isolated", "db1's controller acts", "the leader decides"
 # db2 has returned at that moment, and somebody runs STOP GROUP_REPLICATION on db1.
 STOPPED = (*OTHER_OF_TWO, "db2 is reachable again", "somebody stops db1's group")
 
+# db1 gives the GTID of the real group's last write to another transaction.
+SECOND_GROUP = ("somebody stops db1's group", "db2 acknowledges a write", "somebody writes to db1 in a second group")
+SECOND_GROUP_AND_OUTAGE = (
+    *SECOND_GROUP,
+    "db2 crashes",
+    "db3 crashes",
+    *EVERYBODY,
+    "the leader decides",
+    *EVERYBODY * 2,
+)
+
 BROKEN = [
+    (TrustsEqualGtids, (*SECOND_GROUP, "db2 db3 settle")),
+    (TrustsEqualGtids, SECOND_GROUP_AND_OUTAGE),
     (LocksNobody, CUT_OFF),
     (LocksNobody, CUT_OFF_FOR_GOOD),
     (AdmitsAtOnce, CUT_OFF),
@@ -268,7 +308,15 @@ def test_a_broken_rule_is_found(size: int, rules: type[GroupRules], script: tupl
     assert explored.violation is not None, rules.__doc__
 
 
+def test_with_the_policy_strict_a_new_group_acknowledges_nothing_alone() -> None:
+    script = FOUNDING[:-3]
+    allowed = budget(script, writes=1) | {"cuts": 0, "crashes": 3, "wishes": 0, "strict": 1}
+    assert explore(depth=8, script=script, **allowed).violation is None
+    assert explore(depth=8, rules=BootstrapsWithClients(), script=script, **allowed).violation is not None
+
+
 SCRIPTS = {
+    "a second group, then an outage": SECOND_GROUP_AND_OUTAGE,
     "cut off": CUT_OFF,
     "unrecorded primary": UNRECORDED,
     "unapplied": UNAPPLIED,

@@ -84,6 +84,7 @@ class ActionExecutor:
         self._kill_mysqld = kill
         self._conn: Connection | None = None
         self._group = GroupActions(context, authorities)
+        self.group_record = self._group.record
         self._login = Remembered(context.directory / _SOURCE_LOGIN)
         self._limits = Remembered(context.directory / "limits-lifted")
         self._accounts = Remembered(context.directory / _ACCOUNTS_MADE)
@@ -174,9 +175,10 @@ class ActionExecutor:
             case do.EnableWrites(acks):
                 self._profile.enable_writes(conn, acks, seconds)
             case do.GroupAction():
-                self._group.carry_out(conn, action)
+                ended = self._group.carry_out(conn, action)
                 if isinstance(action, (do.FoundGroup, do.JoinGroup, do.UseGroupAccount)):
                     self._login.remember(self._own_password(self._context.members()[self._context.me]).reveal(), _GROUP)
+                return ended
             case _:
                 raise AssertionError(f"this class does not handle {action}")
         return None

@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 import msgspec
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.fitness import Fitness, Shared, Violated
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
@@ -54,11 +53,10 @@ class _Reading(NamedTuple):
 
 
 class FitnessWatch:
-    """Keeps `fitness`, this member's verdict on its mysqld. `latest(name)` is the last report of another member."""
+    """Keeps `fitness`, this member's verdict on its mysqld."""
 
     def __init__(self, context: MysqldContext, *, on_change: Callable[[], None]) -> None:
         self.fitness = Fitness()
-        self.latest: Callable[[str], MemberReport | None] = lambda _: None
         self._context = context
         self._on_change = on_change
         self._file = context.directory / FILE
@@ -110,7 +108,7 @@ class FitnessWatch:
         return self.fitness
 
     def _shared_by(self, member: str) -> Shared | None:
-        report = self.latest(member)
+        report = self._context.reports().get(member)
         return report.fitness.shared if report is not None else None
 
     def _note_peers(self, state: ClusterState) -> None:
@@ -274,7 +272,7 @@ class FitnessWatch:
             return
         emptied: list[str] = []
         if reading.clone and state.primary != self._context.me:
-            if self.latest(state.primary) is None:
+            if state.primary not in self._context.reports():
                 return  # wait until the primary has said what a CLONE leaves out
             donor = self._shared_by(state.primary)
             lacking = donor.uncopied_tables if donor else ()

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+import logging
+from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftctl.cluster.group import name_of_group
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.mysqld.group_record import GroupRecordFile
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles
+from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import MySQLError
-from raftctl.mysql import fencing, group, variables
+from raftctl.mysql import fencing, group, group_clients, group_logs, variables
 from raftctl.mysql.accounts import replication_user
+from raftctl.mysql.binlog import BinlogError
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection
 from raftctl.planner import actions as do
+from raftctl.planner.group.record import Entry, Foreign, bootstrapped
 from raftctl.planner.group.settings import (
     AUTHORITIES,
     awaited_certificates,
@@ -20,6 +29,8 @@ from raftctl.planner.group.settings import (
     online_settings,
     single_primary_mode,
 )
+
+logger = logging.getLogger(__name__)
 
 START_SECONDS: Final = 70.0  # MySQL gives up after 60 s if no member accepts the join
 LEAVE_SECONDS: Final = 20.0
@@ -37,19 +48,36 @@ class GroupActions:
     def __init__(self, context: MysqldContext, authorities: AuthorityFiles) -> None:
         self._context = context
         self._authorities = authorities
+        self.record = GroupRecordFile(context)
 
-    def carry_out(self, conn: Connection, action: do.GroupAction) -> None:
-        """Run one Group Replication action on this host's mysqld. Raises MySQLError."""
+    def carry_out(self, conn: Connection, action: do.GroupAction) -> tuple[str, ...] | None:
+        """Run one Group Replication action on this host's mysqld. Raises MySQLError.
+
+        An action that ends the sessions of clients returns their accounts."""
         match action:
-            case do.FoundGroup():
+            case do.FoundGroup(offline):
+                if offline:
+                    fencing.set_offline(conn, timeout=conn.timeout)
                 self._configure(conn)
+                self.record.change(lambda record: replace(record, entry=Entry.BOOTSTRAP, foreign=None))
                 group.found(conn, self._account(), timeout=START_SECONDS)
             case do.JoinGroup():
+                if self._find_foreign(conn):
+                    raise MySQLError("somebody has bootstrapped a second group on this server")
                 fencing.set_offline(conn, timeout=conn.timeout)
                 self._configure(conn)
+                self.record.change(lambda record: replace(record, entry=Entry.JOIN))
                 group.join(conn, self._account(), timeout=START_SECONDS)
             case do.LeaveGroup():
                 group.leave(conn, timeout=LEAVE_SECONDS)
+                self._find_foreign(conn)
+            case do.HoldWrites():
+                group_clients.hold_writes(conn, timeout=conn.timeout)
+            case do.UnlockAccounts(members):
+                return tuple(group_clients.unlock_accounts(conn, members, timeout=conn.timeout))
+            case do.EndTransactions():
+                ended = group_clients.end_transactions(conn, older_than_s=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
+                return tuple(ended)
             case do.BecomePrimary():
                 own = variables.read(conn, "server_uuid")
                 group.set_primary(conn, own, running_transactions_s=RUNNING_TRANSACTIONS_S, timeout=PRIMARY_SECONDS)
@@ -61,9 +89,31 @@ class GroupActions:
                 group.change_settings(conn, dict(settings), timeout=LEAVE_SECONDS)
             case do.UseGroupAccount():
                 group.use_account(conn, self._account(), timeout=LEAVE_SECONDS)
-            case do.ForceGroup():
+            case do.ForceGroup(offline):
+                if offline:
+                    fencing.set_offline(conn, timeout=conn.timeout)
                 own = variables.read(conn, "group_replication_local_address")
                 group.force_members(conn, [own], timeout=FORCE_SECONDS)
+        return None
+
+    def _find_foreign(self, conn: Connection) -> bool:
+        """Return whether this mysqld was in a second group, and record which transactions it got there."""
+        own = variables.read(conn, "server_uuid")
+        foreign = self.record.change(
+            partial(bootstrapped, server_uuid=own, origin=group_logs.last_bootstrap(conn))
+        ).foreign
+        if foreign is not None and foreign.gtids is None and not group.read_view(conn).members:
+            known = replace(foreign, gtids=str(self._foreign_gtids(conn, foreign)))
+            self.record.change(lambda record: replace(record, foreign=known))
+        return foreign is not None
+
+    def _foreign_gtids(self, conn: Connection, foreign: Foreign) -> GTIDSet:
+        try:
+            if files := pre_start_protocol.remembered(self._context.directory):
+                return group_logs.logged_since(files, foreign.origin)
+        except (BinlogError, OSError) as error:
+            logger.warning("cannot tell which transactions are from the second group: %s", error)
+        return GTIDSet.parse(variables.read(conn, "gtid_executed")) - self._context.log.state.required_gtids
 
     def _configure(self, conn: Connection) -> None:
         state, me = self._context.log.state, self._context.me
@@ -75,10 +125,11 @@ class GroupActions:
             raise MySQLError(f"the certificate of mysqld on {', '.join(awaited)} is not known yet")
         addresses = group_addresses(state)
         own = addresses.pop(me)
+        seeds = sorted(addresses, key=lambda name: name != state.primary)  # another one might be in a second group
         settings = group.GroupSettings(
             group_name=name_of_group(state, self._context.cluster_id),
             local_address=own,
-            group_seeds=",".join(addresses.values()) or own,
+            group_seeds=",".join(addresses[name] for name in seeds) or own,
             recovery_ssl_ca=self._authorities.file_for_all(),
             communication_stack="XCOM" if state.xcom_addresses else "MYSQL",
             single_primary_mode=single_primary_mode(state),

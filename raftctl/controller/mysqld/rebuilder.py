@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.clone_watch import BLOCKED_SECONDS, CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
@@ -81,7 +82,7 @@ class Rebuilder:
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure = ""
         try:
-            await self._save_lost(action.donor, epoch)
+            await self._save_lost(action.donor, epoch, action.foreign)
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
             await asyncio.get_running_loop().run_in_executor(self.acting, self.executor.carry_out, action)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
@@ -97,7 +98,7 @@ class Rebuilder:
             self.clone_watch.running = False
             self.ended(failure)
 
-    async def _save_lost(self, donor: str, epoch: int) -> None:
+    async def _save_lost(self, donor: str, epoch: int, foreign: GTIDSet) -> None:
         """Before a CLONE from `donor`, save the transactions that only this member has to a file.
 
         Raises MySQLError in two cases, so that the CLONE does not start:
@@ -108,7 +109,7 @@ class Rebuilder:
         held = await self.context.held_by(donor, for_clone=True)  # ask the donor last: it continues to write
         if gone := self.context.log.state.required_gtids - held:
             raise MySQLError(f"{donor} lacks {gone.count()} transactions that the cluster must keep")
-        lost = executed - held
+        lost = (executed - held) | foreign
         if lost:  # the pre-start check or an earlier attempt may have saved them
             lost -= await loop.run_in_executor(self.acting, self.executor.saved)
         if not lost:

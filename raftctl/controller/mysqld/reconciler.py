@@ -28,8 +28,8 @@ from raftctl.controller.mysqld.errant import ErrantWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.first_write import record_first_write
-from raftctl.controller.mysqld.harmless import HarmlessWatch
 from raftctl.controller.mysqld.fitness import FitnessWatch
+from raftctl.controller.mysqld.harmless import HarmlessWatch
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
 from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, CertificateWatch
@@ -53,7 +53,8 @@ from raftctl.planner.reports import news
 logger = logging.getLogger(__name__)
 
 COMMIT_SECONDS: Final = 2.0
-_REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders)  # pause before the next probe
+# After these, pause before the next probe.
+_REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.EndTransactions)
 
 
 class MysqldReconciler:
@@ -243,7 +244,8 @@ class MysqldReconciler:
 
     async def _probe(self) -> tuple[ProbeResult, CloneProgress | None]:
         def probe() -> tuple[ProbeResult, CloneProgress | None]:
-            return self._observer.probe(with_clone=self._clone_watch.is_marked), self._observer.clone
+            found = self._observer.probe(with_clone=self._clone_watch.is_marked)
+            return self._executor.group_record.judged(found, confirmed=self.confirmed), self._observer.clone
 
         return await asyncio.get_running_loop().run_in_executor(self._probing, probe)
 
@@ -320,6 +322,8 @@ class MysqldReconciler:
                 return done or self._rebuilder.begin(action)
             if not await self._do(action, state):
                 return done
+            if action == do.LeaveGroup(kill=True):
+                self._context.history.add(Event.MYSQLD_KILLED, f"to take it out of the MySQL group: {plan.note}")
             done = done or not isinstance(action, _REPEATING)
         return done
 
@@ -422,9 +426,9 @@ class MysqldReconciler:
         seen = self._last.observation
         if not self._rules.needs_lease:  # Group Replication: the MySQL group decides who is the primary
             if isinstance(self._running, (do.FoundGroup, do.JoinGroup)):
-                logger.warning(
-                    "killing mysqld: its group is lost, and START GROUP_REPLICATION would block for a minute"
-                )
+                why = "its group is lost, and START GROUP_REPLICATION would block for a minute"
+                logger.warning("killing mysqld: %s", why)
+                self._context.history.add(Event.MYSQLD_KILLED, why)
                 in_background(self._rebuilder.end_mysqld())
         elif after.previous_primary == self._context.me and self.confirmed and seen and seen.accepts_writes:
             self._fencer.fence(f"epoch {after.epoch} begins")
@@ -448,7 +452,11 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
             return Event.OUTSIDER_DISCONNECTED, "commits waited for an outsider that did not acknowledge them"
         case do.CheckAccounts() if names:
             return Event.ACCOUNTS_MISSING, f"{names}: created again"
-        case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() if names:
+        case do.HoldWrites():
+            return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
+        case do.UnlockAccounts() if names:
+            return Event.SESSIONS_ENDED, f"sessions of users {names} kept this server from accepting a group member"
+        case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() | do.EndTransactions() if names:
             return Event.SESSIONS_ENDED, f"sessions of users {names} blocked a change of primary or of the sync set"
         case do.FreeGTIDs() if names:
             return Event.SESSIONS_ENDED, f"idle sessions of users {names} had set gtid_next, which blocked replication"

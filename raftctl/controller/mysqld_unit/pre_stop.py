@@ -20,6 +20,7 @@ from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
+from raftctl.controller.mysqld_unit import last_secondary
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.held_process import MysqldKiller
@@ -27,7 +28,7 @@ from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import Unit, pause
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.mysql import group
-from raftctl.mysql.accounts import ADMIN_USER
+from raftctl.mysql.accounts import ADMIN_USER, FENCER_USER
 from raftctl.mysql.client import connect
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.observe import observe
@@ -59,6 +60,8 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
         yield planned.switch_over(deadline)
     except RaftctlError as error:
         yield f"no switchover: {error}"
+    if stopped := planned.stop_group_writes():
+        yield stopped
     fenced = planned.close()
     if fenced is not None:
         yield str(fenced)
@@ -132,6 +135,15 @@ class _PlannedStop:
         except MySQLError as error:
             return isinstance(error, ServerGone)
         return channel is not None and channel.applier_running
+
+    def stop_group_writes(self) -> str:
+        """Stop the writes of a MySQL group that needs this member. Return what was done, "" if nothing."""
+        if self._state is None or self._config.engine is not Engine.GROUP:
+            return ""
+        with contextlib.suppress(RaftctlError):
+            self._state = self._facts().state  # a switchover may have changed it
+        password = load_secrets(self._config.secrets_file).password(FENCER_USER)
+        return last_secondary.stop_writes(self._state, self._config.node, self._endpoint, password)
 
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.

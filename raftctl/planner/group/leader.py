@@ -6,6 +6,7 @@ commit any more, the leader chooses the member that bootstraps the group again."
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from itertools import takewhile
 
 import msgspec
 
@@ -19,13 +20,22 @@ from raftctl.cluster.commands import (
     Promote,
     Proof,
 )
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group import founds_alone, needed_reporters
 from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.membership import admit, let_go, membership_rules, rebuild_for_purged
-from raftctl.planner.group.views import group_views, has_left, name_of, silent_members
+from raftctl.planner.group.views import (
+    group_views,
+    has_left,
+    is_ready_primary,
+    name_of,
+    silent_members,
+    unattended_seconds,
+)
 from raftctl.planner.harmless import dispensable
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal, paused_text
@@ -36,7 +46,9 @@ from raftctl.planner.view import ClusterView, disk_stall
 # The time that a group gets to regain its majority. After a 30 s network outage, MySQL needed 25 s; founding took 5 s.
 BLOCKED_SECONDS = 10.0
 FOUNDING_SECONDS = 30.0  # the time limit to found a group: usually 3 s, plus the time to apply received transactions
+FOUNDING_SECONDS_MAX = 600.0
 SWITCHOVER_SECONDS = 30.0
+UNATTENDED_SECONDS = 10.0  # the time that the primary's controller gets to start again, once it counts as silent
 
 
 def decide(state: ClusterState, view: ClusterView) -> Verdict:
@@ -78,11 +90,8 @@ def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
     wanted = state.target or state.primary
     name = wanted if wanted in primaries else next(iter(primaries), "")
     report = view.up(state, name)
-    seen = report.observation if report else None
-    # Only a writable primary has applied all that it received. Lost members must not be locked out before that.
-    return (
-        name if seen and seen.group and seen.group.is_primary and not (seen.read_only or seen.super_read_only) else ""
-    )
+    # Lost members must not be locked out before the primary has applied all that it received.
+    return name if is_ready_primary(state, report.observation if report else None) else ""
 
 
 def _follow(state: ClusterState, elected: str) -> Verdict:
@@ -90,16 +99,22 @@ def _follow(state: ClusterState, elected: str) -> Verdict:
 
 
 def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -> Verdict:
-    """Replace the primary if its mysqld or disk hangs and the group does not notice."""
+    """Replace the primary for what the group does not notice: a hanging mysqld or disk, or a missing controller."""
     primary = name_of(state, view, group.primary) if group.primary and not group.has_several_primaries else ""
     report = view.report(state, primary)
     hangs = report is not None and report.mysql is not None and report.mysql.state is MySQLState.UNRESPONSIVE
-    if hangs and primary in state.sync_set and primary != state.primary:
-        return _follow(state, primary)  # a controller kills a hanging primary only if it is `state.primary`
-    why = disk_stall(view.report(state, state.primary))
+    is_unattended = unattended_seconds(state, view, primary, group) >= state.settings.silence_deadline
+    cannot_write = bool(disk_stall(report)) and group.reachable > 2  # a group of two would lose its majority with it
+    if (hangs or is_unattended or cannot_write) and primary in state.sync_set and primary != state.primary:
+        return _follow(state, primary)  # only `state.primary` is killed or replaced
+    why, pause = disk_stall(view.report(state, state.primary)), 0.0
+    patience = state.settings.silence_deadline + UNATTENDED_SECONDS
+    if not why and unattended_seconds(state, view, state.primary, group) >= patience:
+        what = "cannot read the state of mysqld" if view.report(state, state.primary) else "does not report"
+        why, pause = f"{state.primary}'s controller {what}, so load balancers find no primary", UNATTENDED_SECONDS
     if not why:
         return Verdict()  # the group elects another primary
-    decided = replace_primary(state, view, membership_rules, Reason.PRIMARY_UNHEALTHY, why)
+    decided = replace_primary(state, view, membership_rules, Reason.PRIMARY_UNHEALTHY, why, pause=pause)
     return Verdict(refusals=tuple(decided)) if isinstance(decided, list) else Verdict(decided)
 
 
@@ -236,6 +251,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
         return Verdict(BeginFailover(based_on=state.version, cause=Cause.GROUP_LOST, why=why))
     harmless = dispensable(state, left.values())
     held = {m: r.holds - r.errant - harmless for m, r in left.items() if not (r.mysql and r.mysql.incomplete)}
+    if len(left) == 1:  # nobody has other transactions under the same GTIDs, and `force-members` may have chosen these
+        held = {m: own | _foreign_gtids(left[m]) for m, own in held.items()}
     complete = founders(state, held)
     if not complete:
         return _wait(Reason.MISSING_TRANSACTIONS, explain_diverged(state, held))
@@ -248,12 +265,14 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     failed = state.previous_primary if state.failover_cause == Cause.PROMOTION_STUCK else ""
     # A founder accepts writes only after it has applied everything, so prefer one that is not behind.
     behind = [m for m in able if (seen := left[m].observation) and not seen.holds <= seen.gtid_executed]
+    # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
+    able = [m for m in able if _foreign_gtids(left[m])] or able
     founder = min(able, key=lambda m: (m != state.target, m == failed, m in behind, -state.members[m].priority, m))
     return Verdict(
         Promote(
             based_on=state.version,
             target=founder,
-            certificate=left[founder].holds,
+            certificate=left[founder].holds - (_foreign_gtids(left[founder]) - held[founder]),
             sync_set=(founder,),
             required_acks=0,
             locked=tuple(m for m in state.data_members if m != founder),
@@ -262,6 +281,12 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
             why=f"has all transactions of {', '.join(left)}",
         )
     )
+
+
+def _foreign_gtids(report: MemberReport) -> GTIDSet:
+    """Return the transactions that the member got in a second group."""
+    seen = report.observation
+    return (seen.group.foreign_gtids if seen and seen.group else None) or GTIDSet()
 
 
 def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
@@ -276,6 +301,14 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
     return runs and waits_for == [state.target] and view.waited_seconds > FOUNDING_SECONDS
 
 
+def _founding_seconds(state: ClusterState) -> float:
+    """Return the time limit of this attempt to bootstrap the group. It doubles from the third attempt on."""
+    kinds = (entry.kind for entry in reversed(state.history))
+    since_it_worked = takewhile(lambda kind: kind not in (Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED), kinds)
+    attempts = sum(kind == Event.PROMOTE for kind in since_it_worked)
+    return min(FOUNDING_SECONDS * 2.0 ** min(max(attempts - 2, 0), 16), FOUNDING_SECONDS_MAX)
+
+
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
     """Wait until the new primary has started a new MySQL group, then complete the promotion.
 
@@ -287,7 +320,7 @@ def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupVie
             return Verdict(CompletePromotion(based_on=state.version))
         return _wait(Reason.CHANGE_UNDER_WAY, f"{state.primary} applies what it has received")
     missing = [m for m in state.sync_set if not view.up(state, m)]
-    if state.primary not in missing and view.waited_seconds <= FOUNDING_SECONDS:
+    if state.primary not in missing and view.waited_seconds <= _founding_seconds(state):
         return _wait(Reason.CHANGE_UNDER_WAY, f"{state.primary} is still starting the group")
     if missing:
         return _wait(Reason.NOT_REPORTING, explain_missing(state, view, missing))

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
+import msgspec
+
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import founds_alone
+from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needs_others, present_members
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
@@ -22,6 +24,7 @@ from raftctl.planner.actions import (
     ChangeGroupSettings,
     DisableOfflineMode,
     EnableWrites,
+    EndTransactions,
     Fence,
     FlushPendingAcks,
     ForceGroup,
@@ -30,6 +33,7 @@ from raftctl.planner.actions import (
     FreeAccounts,
     FreeApplier,
     FreeWriters,
+    HoldWrites,
     JoinGroup,
     KeepAccounts,
     KeepSettings,
@@ -37,6 +41,7 @@ from raftctl.planner.actions import (
     LockAccounts,
     Rebuild,
     StopReceiver,
+    UnlockAccounts,
     UseGroupAccount,
 )
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
@@ -46,6 +51,11 @@ from raftctl.planner.semi_sync.housekeeping import check_accounts, keep_next_sta
 from raftctl.planner.semi_sync.replica import DIVERGED
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
+END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s
+END_MYSQLD_SECONDS: Final = 15.0
+# An account, a role or a grant is missing on this member. Any other error counts once it has recurred.
+_DIVERGED: Final = DIVERGED | {1133, 1141, 1147, 1403, 1410, 3162, 3523}
+SECOND_GROUP: Final = "somebody has bootstrapped a second group on it"
 
 
 def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -53,12 +63,16 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if state.phase is Phase.UNINITIALIZED:
         return LocalPlan(note="knows no cluster yet")
     group = view_of(seen)
+    if group.is_foreign:
+        return _foreign(state, me, seen, context)
+    if context.plugin_hangs and state.phase is Phase.STEADY and group.state is not GroupState.ONLINE:
+        return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld: START or STOP GROUP_REPLICATION hangs")
     if not _is_in_group_by_role(state, me) and group.state is GroupState.OFFLINE:
         return semi_sync.decide_local(state, me, seen, context)  # an async member replicates from the primary
     if group.state is GroupState.ERROR:
         # MySQL becomes read-only only after clients release their table locks, so end these sessions.
         free = () if seen.is_read_only else (FreeWriters(),)
-        return LocalPlan((*free, LeaveGroup()), note="leaves the group after an error")
+        return LocalPlan((*free, LeaveGroup()), note=_because("leaves the group after an error", context))
     if group.state in (GroupState.ONLINE, GroupState.RECOVERING):
         return _inside(state, me, seen, context)
     return _outside(state, me, seen, context)
@@ -68,8 +82,30 @@ def view_of(seen: MySQLObservation) -> GroupView:
     return seen.group or GroupView(seen.server_uuid)
 
 
+def is_closing(seen: MySQLObservation) -> bool:
+    """Whether MySQL is making a former primary read-only. The new primary accepts no writes before that ends."""
+    return seen.super_read_only and not seen.read_only and not view_of(seen).is_primary
+
+
 def _is_in_group_by_role(state: ClusterState, me: str) -> bool:
     return me in state.members and state.members[me].role is MemberRole.DATA
+
+
+def _because(note: str, context: LocalContext) -> str:
+    return f"{note}. Last error: {context.group_error}" if context.group_error else note
+
+
+def _foreign(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Take mysqld out of a second group. Its transactions there count as errant, whatever their GTIDs are."""
+    group = view_of(seen)
+    if not context.confirmed:
+        return LocalPlan(note="is in an unknown group, and waits for the controllers' quorum")
+    if not seen.is_read_only:
+        return LocalPlan((Fence(SECOND_GROUP),), note=f"becomes read-only: {SECOND_GROUP}")
+    if group.members or group.foreign_gtids is None:
+        is_blocked = 2 * group.reachable <= len(group.members) and bool(group.members)
+        return LocalPlan((LeaveGroup(kill=is_blocked),), note=f"leaves its group: {SECOND_GROUP}")
+    return msgspec.structs.replace(_outside(state, me, seen, context), errant=group.foreign_gtids)
 
 
 # --- in a group -------------------------------------------------------------------------------------
@@ -94,21 +130,50 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         # With a stalled disk, mysqld can neither commit nor become read-only.
         return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
     steps_down = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
-    is_closing = seen.super_read_only and not seen.read_only and not group.is_primary
-    if steps_down or is_closing:
-        # To become read-only, MySQL waits for clients that lock tables. Meanwhile, all writes of the group wait, and
-        # MySQL refuses nearly all other statements.
-        return LocalPlan((FreeWriters(),), note="gives up the primary role")
+    if steps_down or is_closing(seen):
+        return _step_down(seen, context)
+    is_short = lacks_members(state, group)
+    if is_short and group.is_primary and not seen.is_read_only:
+        return LocalPlan((HoldWrites(),), note=_too_few(state, group))
+    is_due = context.writes_held or (context.stays_closed and state.is_failover_automatic)
+    if is_due and not is_short and state.phase is Phase.STEADY:
+        return LocalPlan((EnableWrites(0),), note="accepts writes again")
     actions = _keep_locks(state, me, context)
     if state.phase is Phase.SWITCHOVER and state.target == me and not group.is_primary:
         actions += (BecomePrimary(),)
-    if (group.is_primary or state.phase is Phase.PROMOTING) and seen.read_only and context.held_up:
+    if (group.is_primary or is_short or state.phase is Phase.PROMOTING) and seen.read_only and context.held_up:
         actions = (FreeApplier(), *actions)  # writes wait until this member has applied what it received
     if group.state is GroupState.RECOVERING:
-        if _lasting_errors(seen):
+        if _lasting_error(seen, context):
             return LocalPlan((LeaveGroup(),), note="leaves the group: its data differ from the group's data")
-        return LocalPlan(actions, note="catches up with the group")
-    actions += keep_settings(seen) + check_accounts(state, context)
+        return LocalPlan(actions, note=_because("catches up with the group", context))
+    note = _too_few(state, group) if is_short and group.is_primary else ""
+    return LocalPlan(actions + _upkeep(state, me, seen, context), note=note)
+
+
+def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """End what MySQL waits for before this server is read-only.
+
+    Meanwhile, all writes of the group wait, and MySQL refuses nearly all other statements."""
+    group, seconds = view_of(seen), context.switchover_seconds
+    # An administrator's statement has survived offline_mode. A group of two would lose its majority by a kill.
+    if seconds >= END_MYSQLD_SECONDS and seen.offline_mode and group.schema_change and group.reachable > 2:
+        return LocalPlan((LeaveGroup(kill=True),), note=f"all writes wait for a change of {group.schema_change}")
+    ends = (EndTransactions(),) if seconds >= END_CLIENTS_SECONDS else ()
+    return LocalPlan((*ends, FreeWriters()), note="gives up the primary role")
+
+
+def _too_few(state: ClusterState, group: GroupView) -> str:
+    count = f"{present_members(group)} of the {members_needed(state)} members that `durability_policy: strict` needs"
+    return f"its group has only {count}. Writes go on when enough are back"
+
+
+def _upkeep(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Keep the settings and accounts of a member that is ONLINE."""
+    group = view_of(seen)
+    actions = keep_settings(seen)
+    if checks := check_accounts(state, context):
+        actions += (*checks, _unlock(state))  # somebody may have locked one by hand
     if context.commits_stalled and not group.waiting_probes:
         actions += (FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
     if not context.password_in_use:
@@ -116,23 +181,23 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if wrong := wrong_settings(state, me, group, disk_stalled=context.disk_stalled and not group.is_primary):
         actions += (ChangeGroupSettings(wrong),)
     actions += _change_mode(state, me, group)
-    if seen.offline_mode:
+    # MySQL may be about to make a new primary writable. In a group that is too small, clients must not be there then.
+    may_open = group.is_primary and lacks_members(state, group) and not (context.writes_held or context.stays_closed)
+    if seen.offline_mode and not may_open:
         actions += (DisableOfflineMode(),)
     is_secondary = state.phase is Phase.STEADY and state.primary != me and not group.is_primary
     if is_secondary and not (seen.super_read_only or context.was_super_read_only):
         # Somebody turned super_read_only off, or an account change was interrupted. Skip `state.primary`: in an
         # election, MySQL makes it read-only, and a SET of ours that times out would leave two writable primaries.
         actions += (KeepSettings(("super_read_only = 0",), changed=("super_read_only",)),)
-    if context.stays_closed and state.phase is Phase.STEADY and state.is_failover_automatic:
-        return LocalPlan((EnableWrites(0),), note="accepts writes again")
-    return LocalPlan(actions + keep_next_start(seen))
+    return actions + keep_next_start(seen)
 
 
 def _change_mode(state: ClusterState, me: str, group: GroupView) -> tuple[Action, ...]:
     """Let the primary change single_primary_mode, once all members are ONLINE."""
     mode = single_primary_mode(state)
     is_due = group.settings.get("single_primary_mode", mode) != mode
-    is_possible = state.phase is Phase.STEADY and state.primary == me and group.is_primary
+    is_possible = state.phase is Phase.STEADY and state.primary == me and group.is_primary and not group.schema_change
     if is_due and is_possible and all(member.state is GroupState.ONLINE for member in group.members):
         return (ChangeGroupMode(state.settings.group_single_primary_mode),)
     return ()
@@ -155,7 +220,7 @@ def _is_to_stay_out(state: ClusterState, me: str) -> bool:
 def _without_majority(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     locks = _keep_locks(state, me, context)
     if _may_go_on_alone(state, me, seen):
-        return LocalPlan(locks or (ForceGroup(),), note="goes on alone")
+        return LocalPlan(locks or (ForceGroup(offline=needs_others(state, view_of(seen))),), note="goes on alone")
     if state.phase is Phase.FAILOVER:
         return LocalPlan((LeaveGroup(kill=True),), note="leaves a group that has lost its majority")
     return LocalPlan(locks, note="its group has lost the majority: writes wait")
@@ -186,7 +251,13 @@ def _keep_locks(state: ClusterState, me: str, context: LocalContext) -> tuple[Ac
     is_awaited = state.phase is not Phase.STEADY and me in (state.target, state.primary)
     if actions and is_awaited and (context.held_up or state.phase is Phase.FAILOVER):
         return (FreeAccounts(), *actions)
-    return actions
+    # A member that this server refuses is ONLINE as long as a third one passes their messages on. When that one fails,
+    # these two have no majority. So an unlock does not wait for a backup, but a lock does.
+    return (_unlock(state), *actions) if actions and context.held_up else actions
+
+
+def _unlock(state: ClusterState) -> UnlockAccounts:
+    return UnlockAccounts(tuple(m for m in state.data_members if m not in state.locked))
 
 
 # --- outside ----------------------------------------------------------------------------------------
@@ -219,7 +290,8 @@ def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalC
         return LocalPlan(note="does not bootstrap the group, because this member's data may be incomplete")
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
-    return LocalPlan(_keep_locks(state, me, context) or (FoundGroup(),), note="bootstraps the group")
+    found = FoundGroup(offline=needs_others(state, view_of(seen)))
+    return LocalPlan(_keep_locks(state, me, context) or (found,), note=_because("bootstraps the group", context))
 
 
 def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
@@ -234,7 +306,10 @@ def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
 
 def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Join the group. Rebuild this member first if its data are missing or unusable."""
-    primary = state.primary
+    primary, group = state.primary, view_of(seen)
+    if group.is_foreign and not (context.incomplete or context.unverified):
+        rebuild = Rebuild(primary, SECOND_GROUP, foreign=group.foreign_gtids or GTIDSet())
+        return LocalPlan((rebuild,), note=f"is rebuilt: {SECOND_GROUP}")
     if context.incomplete or state.rebuilds.get(me) == seen.server_uuid:
         return LocalPlan((Rebuild(primary, "a CLONE did not finish" if context.incomplete else "requested"),))
     if context.unverified:
@@ -250,13 +325,15 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}", errant=errant)
     if not seen.gtid_executed and not _is_new(state, context.proofs.primary_executed):
         return LocalPlan((Rebuild(primary, "it has no data"),), note="is rebuilt: it has no data")
-    if codes := _lasting_errors(seen):
-        why = f"its data differ from the group's data: the applier has stopped with error {codes}"
+    if error := _lasting_error(seen, context):
+        why = f"it cannot apply the group's transactions: {error}"
+        if not context.may_rebuild:
+            return LocalPlan(note=f"is rebuilt again after a pause, because {why}")
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}")
     if seen.channel is not None:  # the channel is left from the time when this was an async member
         return LocalPlan((ForgetSource(),), note="applies what it has received, then joins the group")
     join = (JoinGroup(),) if context.may_join else ()
-    return LocalPlan(_keep_locks(state, me, context) or join, note="joins the group")
+    return LocalPlan(_keep_locks(state, me, context) or join, note=_because("joins the group", context))
 
 
 def _is_new(state: ClusterState, primary_executed: GTIDSet) -> bool:
@@ -264,10 +341,13 @@ def _is_new(state: ClusterState, primary_executed: GTIDSet) -> bool:
     return not state.required_gtids and primary_executed.count() < NEW_GROUP_TRANSACTIONS
 
 
-def _lasting_errors(seen: MySQLObservation) -> str:
-    """Return the applier's error codes that mean diverged data, which no retry can fix."""
+def _lasting_error(seen: MySQLObservation, context: LocalContext) -> str:
+    """Return the applier's error if no retry can fix it, else ""."""
     codes = (*view_of(seen).applier_errors, *([seen.channel.applier_error_code] if seen.channel else ()))
-    return ", ".join(str(code) for code in codes if code in DIVERGED)
+    diverged = ", ".join(str(code) for code in codes if code in _DIVERGED)
+    if diverged or (context.applier_fails_for_good and not context.disk_stalled):
+        return view_of(seen).error or (f"applier: MySQL error {diverged}" if diverged else context.group_error)
+    return ""
 
 
 # --- reporting --------------------------------------------------------------------------------------
@@ -289,6 +369,8 @@ def describe(state: ClusterState, me: str, seen: MySQLObservation) -> MySQLState
     outside = group.state in (GroupState.OFFLINE, GroupState.ERROR)
     if not group.has_majority and not (outside and state.primary):
         return MySQLState.FENCED
+    if group.is_primary and lacks_members(state, group):
+        return MySQLState.FENCED
     if group.state is not GroupState.ONLINE or seen.offline_mode:
         return MySQLState.JOINING
     is_primary = group.is_primary and (state.primary == me or not group.has_several_primaries)
@@ -300,7 +382,10 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
 
     The epoch is a number that grows with each change of primary. The promise ends when the epoch changes."""
     # A member with an unfinished CLONE may promise too: the group had all its transactions when the CLONE began.
-    proven = context.proofs.stopped_epoch == state.epoch and view_of(seen).state is GroupState.OFFLINE
+    group = view_of(seen)
+    if group.is_foreign and group.foreign_gtids is None:
+        return 0  # its GTIDs prove nothing yet
+    proven = context.proofs.stopped_epoch == state.epoch and group.state is GroupState.OFFLINE
     goes = _is_to_stay_out(state, me) and context.proofs.primary_executed is not None
     waits = state.phase is Phase.FAILOVER or me in state.locked or goes
     return state.epoch if proven and waits and seen.is_read_only else 0

@@ -10,9 +10,10 @@ from typing import Final
 
 from raftctl.cluster.commands import Admit, BeginRebuild, Lockout
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.group import lacks_members
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.group.requests import request_switchover
-from raftctl.planner.group.views import has_left
+from raftctl.planner.group.views import has_left, is_ready_primary
 from raftctl.planner.membership import Membership
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView, has_writes_to_save
@@ -82,7 +83,11 @@ def _leaves_too_few(state: ClusterState, view: ClusterView, name: str) -> Refusa
 
 def _is_online(state: ClusterState, view: ClusterView, name: str) -> bool:
     report = view.up(state, name)
-    return report is not None and report.mysql is not None and report.mysql.state in _ONLINE
+    if report is None or report.mysql is None:
+        return False
+    seen = report.observation
+    is_held = seen is not None and seen.group is not None and lacks_members(state, seen.group)
+    return report.mysql.state in _ONLINE or (is_held and is_ready_primary(state, seen))
 
 
 membership_rules: Final = Membership(

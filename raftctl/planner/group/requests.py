@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover, Cause
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_missing
-from raftctl.planner.group.views import group_views, silent_members
+from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
 from raftctl.planner.pre_start import Start
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
@@ -32,9 +35,11 @@ def request_switchover(
     primary = groups.get(state.primary)
     works = primary is not None and primary.has_majority and primary.is_primary
     stalled = disk_stall(view.report(state, state.primary)) and any(group.has_majority for group in groups.values())
-    if not (works or stalled):
+    if not (works or stalled or _is_unattended(state, view, groups)):
         text = f"cannot switch over: {state.primary} is not the primary of the group, or the group cannot commit"
         return [Refusal(Reason.PRIMARY_UNHEALTHY, text, state.primary)]
+    if not stalled and (refusal := _held_up(state, view, groups)):
+        return [refusal]
     going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
     candidates = [target] if target else [m for m in state.data_members if m not in going]
     refusals = {m: unfit(state, view, m) or (None if stalled else _lagging(view, m)) for m in candidates}
@@ -45,9 +50,32 @@ def request_switchover(
     return BeginSwitchover(based_on=state.version, target=chosen, why=f"requested by {by}", by=by)
 
 
+def _is_unattended(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> bool:
+    """Whether the primary works without its controller. The target's controller is enough for a switchover."""
+    return any(unattended_seconds(state, view, state.primary, g) for g in groups.values() if g.has_majority)
+
+
+def _held_up(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Refusal | None:
+    """Refuse a switchover that MySQL would refuse, or for which it would stop all writes. It cannot be cancelled."""
+    group = groups.get(state.primary) or next(group for group in groups.values() if group.has_majority)
+    if group.has_several_primaries:
+        return None  # only the log changes
+    if group.is_primary and group.schema_change:
+        text = f"a statement is changing the table {group.schema_change} on {state.primary}: writes would wait for it"
+        return Refusal(Reason.CHANGE_UNDER_WAY, text, state.primary, "wait until it has ended, or end it with KILL")
+    for member in group.members:
+        if member.state is GroupState.RECOVERING:
+            name = name_of(state, view, member) or member.address
+            text = f"MySQL does not change the primary while {name} catches up with the group"
+            return Refusal(Reason.CHANGE_UNDER_WAY, text, name, "wait until it is ONLINE")
+    return None
+
+
 def _lagging(view: ClusterView, member: str) -> Refusal | None:
     """Refuse a switchover to a lagging member, because writes would wait until it catches up."""
     seen = view.members[member].report.observation
+    if seen and seen.group and seen.group.schema_change and not seen.group.has_several_primaries:
+        return Refusal(Reason.LAGGING, f"{member} still applies a change of {seen.group.schema_change}", member)
     lag = seen.apply_lag_seconds if seen else None
     if lag is None or lag <= LAG_SECONDS_MAX:
         return None
@@ -70,16 +98,19 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
 
 def request_failover(
     state: ClusterState, view: ClusterView, *, target: str = "", by: str
-) -> BeginFailover | list[Refusal]:
+) -> BeginFailover | BeginSwitchover | list[Refusal]:
     """Handle `raftctl failover`: begin to bootstrap a failed group again.
 
-    This works even if automatic failover is off. It is refused while the group can commit and elect its own primary."""
+    This works even if automatic failover is off. It is refused while the group can commit and elect its own primary.
+    Exception: a primary that works without its controller is replaced by a switchover."""
     if refusal := not_now(state):
         return [refusal]
+    groups = group_views(state, view)
+    if _is_unattended(state, view, groups):
+        return request_switchover(state, view, target=target, by=by)
     if target:
         text = "raftctl itself chooses a member with all transactions to restart the group: omit --to"
         return [Refusal(Reason.NO_TARGET, text, target)]
-    groups = group_views(state, view)
     if any(group.has_majority for group in groups.values()):
         text = "the group works, and replaces a lost primary by itself: use `raftctl switchover`"
         return [Refusal(Reason.PRIMARY_HEALTHY, text, state.primary)]

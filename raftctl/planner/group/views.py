@@ -6,7 +6,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group_view import GroupMember, GroupView
+from raftctl.cluster.group import lacks_members
+from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.group.local import view_of
 from raftctl.planner.view import ClusterView
@@ -44,6 +46,31 @@ def name_of(state: ClusterState, view: ClusterView, member: GroupMember) -> str:
         if seen.report.observation and seen.report.observation.server_uuid == member.server_uuid:
             return name
     return next((name for name, m in state.members.items() if m.mysql == member.address), "")
+
+
+def is_ready_primary(state: ClusterState, seen: MySQLObservation | None) -> bool:
+    """Whether this is a primary that has applied all that it received.
+
+    It is writable then, unless its controller holds the writes of a group that is too small."""
+    if seen is None or seen.group is None or not seen.group.is_primary:
+        return False
+    has_applied = not (seen.group.certifier_queue or seen.group.applier_queue) and seen.holds <= seen.gtid_executed
+    return not (seen.read_only or seen.super_read_only) or (has_applied and lacks_members(state, seen.group))
+
+
+def unattended_seconds(state: ClusterState, view: ClusterView, name: str, group: GroupView) -> float:
+    """Return how long `name` has been a primary of the working `group` without a controller that vouches for it.
+
+    Its controller is silent, or cannot log in. Then it does not answer 200 to `GET /primary`. Otherwise return 0."""
+    primaries = [m for m in group.members if m.is_primary and m.state is GroupState.ONLINE]
+    if name not in (name_of(state, view, member) for member in primaries):
+        return 0.0
+    seen, report = view.members.get(name), view.report(state, name)
+    if view.silent(state, name):
+        return min(view.listening_seconds, seen.age if seen else float("inf"))
+    if seen and report and report.mysql and report.mysql.state is MySQLState.UNKNOWN:
+        return min(view.listening_seconds, seen.receiving_age, seen.heard_seconds)
+    return 0.0
 
 
 def has_left(state: ClusterState, view: ClusterView, name: str) -> bool:

@@ -201,7 +201,9 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     `pool` has the candidates' reports. A candidate may have extra, unacknowledged transactions that `target` lacks.
     The command leaves such a candidate out of the new sync set."""
     certificate = pool[target].holds
-    sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= certificate and not report.unfit)
+    sync_set = tuple(
+        m for m, report in pool.items() if report.holds - report.harmless <= certificate and not report.unfit
+    )
     others = ", ".join(m for m in pool if m != target)
     flaw = f"; it {pool[target].fitness.missing_rows}" if pool[target].fitness.missing_rows else ""
     return Promote(

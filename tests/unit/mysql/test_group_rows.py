@@ -9,6 +9,7 @@ import pytest
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.group import parse_view
+from raftctl.mysql.group_logs import with_errors
 
 DB1 = "220759c2-fa14-11f1-b002-02fc00000001"
 DB2 = "243f1848-fa14-11f1-bc1f-02fc00000001"
@@ -28,6 +29,7 @@ OWN: dict[str, Any] = {
     "applying_s": 1797509999.0,
     "settings": '{"member_weight": "50"}',
     "applier_errors": None,
+    "schema_change": None,
 }
 
 
@@ -100,3 +102,16 @@ def test_majority(own: str, others: list[str], has_majority: bool) -> None:
 def test_an_ipv6_address_is_spelled_like_a_members() -> None:
     view = parse_view(OWN, [row(DB1, 3306, "ONLINE") | {"host": "2001:db8::1"}])
     assert view.members[0].address == "[2001:db8::1]:3306"
+
+
+def test_an_appliers_error_is_shown_without_credentials() -> None:
+    message = "Error 'exists' on query. Query: 'CREATE USER `a`\nIDENTIFIED WITH 'x' AS '$A$005$|hash''"
+    found = {"worker": f"12:00:01|1396|{message}", "coordinator": "12:00:02|1396|see the worker", "receiver": None}
+    view = with_errors(GroupView(DB1), found)
+    assert view.error == "applier: Error 'exists' on query. Query: 'CREATE USER `a` IDENTIFIED ... (MySQL error 1396)"
+    assert view.failed_at == "12:00:01"
+
+
+def test_a_donor_that_refuses_is_no_failure_of_the_applier() -> None:
+    view = with_errors(GroupView(DB1), {"worker": None, "coordinator": None, "receiver": "12:00:01|3118|locked"})
+    assert (view.error, view.failed_at) == ("recovery: locked (MySQL error 3118)", "")

@@ -350,6 +350,7 @@ def test_what_acknowledged_writes_depend_on_is_restored() -> None:
     assert decide_local(STATE, "db2", seen, context).actions == (
         do.KeepSettings(("sync_binlog = 0",), changed=("sync_binlog",)),
         do.CheckAccounts(members),
+        do.UnlockAccounts(STATE.data_members),
         do.KeepSettings(("super_read_only was persisted",), persisted=("super_read_only",)),
     )
 

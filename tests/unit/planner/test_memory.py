@@ -332,7 +332,7 @@ def test_a_clone_ends_every_proof() -> None:
 @pytest.mark.parametrize(
     ("changes", "me", "seconds", "kills"),
     [
-        ({"primary": "db2", "sync_set": ("db2", "db3"), "locked": ("db1",)}, "db1", 2.0, True),
+        ({"primary": "db2", "sync_set": ("db2", "db3"), "locked": ("db1",)}, "db1", HANGING_SECONDS, True),
         ({}, "db1", HANGING_SECONDS - 1.0, False),
         ({}, "db1", HANGING_SECONDS, True),
         ({}, "db2", HANGING_SECONDS, False),

@@ -1,0 +1,55 @@
+"""Keep the record of `planner.group.record` in the controller's directory."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.durable_file import write_durably
+from raftctl.formats import from_stored, to_stored
+from raftctl.planner.group.record import GroupRecord, annotated, observed
+from raftctl.planner.memory import ProbeResult
+
+logger = logging.getLogger(__name__)
+
+FILE: Final = "group.json"
+
+
+class GroupRecordFile:
+    """Blocking and thread-safe: probes and actions both change the record."""
+
+    def __init__(self, context: MysqldContext) -> None:
+        self._context = context
+        self._path = context.directory / FILE
+        self._lock = threading.Lock()
+        try:
+            stored = from_stored(self._path.read_bytes(), GroupRecord, name=str(self._path))
+        except (OSError, msgspec.DecodeError):  # the file is missing or damaged
+            stored = GroupRecord()
+        self._record = stored if stored.cluster_id == context.cluster_id else GroupRecord(context.cluster_id)
+
+    def change(self, change: Callable[[GroupRecord], GroupRecord]) -> GroupRecord:
+        """Change the record and return it. If the disk is full, the change lasts until the controller ends."""
+        with self._lock:
+            before, self._record = self._record, change(self._record)
+            if self._record != before:
+                try:
+                    write_durably(self._path, to_stored(self._record))
+                except OSError as error:
+                    logger.warning("cannot write %s: %s", self._path, error.strerror)
+            return self._record
+
+    def judged(self, probe: ProbeResult, *, confirmed: bool) -> ProbeResult:
+        """Record which group mysqld is in. Return the probe with what the record says about that group."""
+        seen, state = probe.observation, self._context.log.state
+        if seen is None or seen.group is None:
+            return probe
+        record = self.change(partial(observed, state=state, me=self._context.me, group=seen.group, confirmed=confirmed))
+        seen = msgspec.structs.replace(seen, group=annotated(record, state, seen.group))
+        return msgspec.structs.replace(probe, observation=seen)

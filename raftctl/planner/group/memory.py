@@ -1,0 +1,158 @@
+"""What a controller remembers about its member of a MySQL group: what fails again, and for how long.
+
+`planner.memory.Memory` calls this module. Times are monotonic seconds."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.group import lacks_members
+from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.actions import Action, FoundGroup, HoldWrites, JoinGroup, LeaveGroup
+from raftctl.planner.group.local import is_closing
+from raftctl.planner.plans import LocalContext
+from raftctl.planner.stalls import HANGING_SECONDS
+
+STARTING_SECONDS: Final = 300.0  # a long relay log delays mysqld's first answer, and does so again after a kill
+LAST_MEMBER_SECONDS: Final = 300.0  # after a kill, a member without a majority needs the lost members to go on
+PLUGIN_SECONDS: Final = 120.0  # MySQL itself gives up on a join after 60 s
+APPLIER_FAILURES: Final = 3  # at the same transaction; then only a rebuild helps
+REBUILD_SECONDS: Final = 30.0  # the pause after a rebuild, if the applier fails again. It doubles each time
+REBUILD_SECONDS_MAX: Final = 3600.0
+_STILL_RUNS: Final = "(MySQL error 3663)"  # an earlier START or STOP GROUP_REPLICATION has not ended
+
+
+class FailingApplier:
+    """Notices an applier that fails at the same transaction after each join, and spaces out the rebuilds."""
+
+    def __init__(self) -> None:
+        self._server_uuid = ""
+        self._executed = GTIDSet()
+        self._failures: set[str] = set()  # the times of the errors, as MySQL shows them
+        self._pause = REBUILD_SECONDS
+        self._not_before = float("-inf")
+
+    def note(self, seen: MySQLObservation, group: GroupView, now: float) -> None:
+        if seen.server_uuid != self._server_uuid and self._failures:  # it was rebuilt
+            if now - self._not_before > REBUILD_SECONDS_MAX:
+                self._pause = REBUILD_SECONDS
+            self._not_before, self._pause = now + self._pause, min(2 * self._pause, REBUILD_SECONDS_MAX)
+        works = group.state is GroupState.ONLINE and seen.holds <= seen.gtid_executed
+        if works or (seen.server_uuid, seen.gtid_executed) != (self._server_uuid, self._executed):
+            self._server_uuid, self._executed, self._failures = seen.server_uuid, seen.gtid_executed, set()
+        if group.failed_at and not self.fails_for_good:
+            self._failures.add(group.failed_at)
+
+    @property
+    def fails_for_good(self) -> bool:
+        return len(self._failures) >= APPLIER_FAILURES
+
+    def may_rebuild(self, now: float) -> bool:
+        return now >= self._not_before
+
+
+class HeldWrites:
+    """Knows whether a primary is read-only because its group lacks members, and not because a person wants it."""
+
+    def __init__(self) -> None:
+        self.is_held = False
+        self._was_open = False  # so MySQL will not make it writable by itself
+        self._closed_by_hand = False
+
+    def note(self, state: ClusterState, seen: MySQLObservation, group: GroupView, *, stays_closed: bool) -> None:
+        if not (group.is_primary and seen.read_only):
+            self.is_held, self._closed_by_hand, self._was_open = False, False, group.is_primary
+        elif not lacks_members(state, group):
+            self._closed_by_hand |= stays_closed and not self.is_held
+        elif not self._closed_by_hand:
+            self.is_held |= self._was_open or stays_closed
+
+
+class GroupMemory:
+    """`error`: why the member is not ONLINE, in MySQL's words. "" if it is, or if nothing has failed."""
+
+    def __init__(self) -> None:
+        self.error = ""
+        self._group: GroupView | None = None  # the last view of the running mysqld
+        self._is_starting = False  # mysqld was down, and has not answered since
+        self._observed_at = 0.0
+        self._kills = 0  # since the member was last ONLINE
+        self._plugin_hangs_since: float | None = None
+        self._switchover_since: float | None = None
+        self._applier = FailingApplier()
+        self._writes = HeldWrites()
+
+    def mysqld_starts(self) -> None:
+        self._group, self._is_starting, self._plugin_hangs_since = None, True, None
+
+    def observed(
+        self, state: ClusterState, seen: MySQLObservation | None, context: LocalContext, now: float
+    ) -> LocalContext:
+        """Record an observation. Return `context` with the fields about the group."""
+        if seen is None or (group := seen.group) is None:
+            return context
+        self._group, self._is_starting, self._observed_at = group, False, now
+        self._applier.note(seen, group, now)
+        self._writes.note(state, seen, group, stays_closed=context.stays_closed)
+        if group.state is GroupState.ONLINE:
+            self.error, self._kills, self._plugin_hangs_since = "", 0, None
+        else:
+            self.error = group.error or self.error
+        if state.phase is not Phase.SWITCHOVER and not is_closing(seen):
+            self._switchover_since = None
+        elif self._switchover_since is None:
+            self._switchover_since = now
+        hangs_since, changes_since = self._plugin_hangs_since, self._switchover_since
+        return msgspec.structs.replace(
+            context,
+            group_error=self.error,
+            applier_fails_for_good=self._applier.fails_for_good,
+            may_rebuild=self._applier.may_rebuild(now),
+            writes_held=self._writes.is_held,
+            switchover_seconds=0.0 if changes_since is None else now - changes_since,
+            plugin_hangs=hangs_since is not None and now - hangs_since >= self._longer(PLUGIN_SECONDS),
+        )
+
+    def must_kill(self, state: ClusterState, me: str, unanswered_seconds: float, *, killed: bool) -> bool:
+        """Whether to kill a mysqld that does not answer. `killed`: that was done in this failover already.
+
+        No rule depends on the kill: a mysqld that starts is in no group, and locked accounts keep an old one out."""
+        group, is_inside = self._group, self._group is not None and bool(self._group.members)
+        patience = self._longer(STARTING_SECONDS) if self._is_starting else HANGING_SECONDS
+        hangs = unanswered_seconds >= patience
+        if me in state.locked and (hangs or is_inside):
+            return True
+        if state.phase is Phase.FAILOVER:
+            # A failover never kills the mysqld that it promotes, because some writes may exist only in its memory.
+            # In a group of two, killing that mysqld could also let the other member accept writes.
+            return state.target != me and (hangs or not (killed or self._is_starting))
+        if group is not None and is_inside and not group.has_majority:
+            hangs = unanswered_seconds >= LAST_MEMBER_SECONDS
+        return hangs and state.primary == me and state.is_failover_automatic
+
+    def _longer(self, seconds: float) -> float:
+        """Double the time for each kill, after the first, that has not helped."""
+        return float(seconds * 2 ** min(max(self._kills - 1, 0), 8))
+
+    def done(self, action: Action) -> None:
+        if isinstance(action, HoldWrites):
+            self._writes.is_held = True  # the members may be back before the next observation
+        if isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
+            self._plugin_hangs_since = None
+        if isinstance(action, LeaveGroup) and action.kill:
+            self._kills += 1
+            self.mysqld_starts()
+
+    def failed(self, action: Action, error: str) -> None:
+        if not isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
+            return
+        self.error = error
+        if not (isinstance(action, LeaveGroup) or _STILL_RUNS in error):
+            self._plugin_hangs_since = None
+        elif self._plugin_hangs_since is None:
+            self._plugin_hangs_since = self._observed_at
