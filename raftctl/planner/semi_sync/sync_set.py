@@ -34,7 +34,7 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
         if member == state.primary:
             continue
         if member in state.locked:
-            rests = member in view.resting and len(able_without(state, view, member)) >= state.required_acks
+            rests = member in view.resting and len(able_without(state, view, member)) >= max(1, state.required_acks)
             change = _shrink(state, view, member) or (None if rests else admit(state, view, member))
         elif member in state.sync_set:
             leaves = _let_go if is_to_go(state, member) else _lockout
@@ -182,7 +182,9 @@ def _is_left_closed(state: ClusterState, view: ClusterView, report: MemberReport
     missing = [m for m in _unlocked_replicas(state) if not receives(state, view.up(state, m))]
     away = [view.members[m].receiving_age if m in view.members else float("inf") for m in missing]
     stayed_on = bool(away) and max(away) < view.members[state.primary].heard_seconds < float("inf")
-    patience = GRACE_SECONDS if stayed_on else GONE_SECONDS
+    # A replica that is up has only been waiting for this primary, and may have writes that the primary has lost.
+    are_down = all(view.up(state, m) is None for m in missing)
+    patience = GRACE_SECONDS if stayed_on and are_down else GONE_SECONDS
     return source.semi_sync.clients < state.source_acks and min([view.listening_seconds, *away]) >= patience
 
 

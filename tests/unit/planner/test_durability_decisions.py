@@ -15,8 +15,9 @@ from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.primary import proven_acks
-from raftctl.planner.semi_sync.sync_set import GONE_SECONDS, GRACE_SECONDS
+from raftctl.planner.semi_sync.sync_set import GONE_SECONDS, GRACE_SECONDS, maintain
 from raftctl.planner.view import ClusterView
+from tests.support.leader_views import STOPPED
 from tests.support.planner_builders import (
     a_change,
     a_channel,
@@ -281,3 +282,21 @@ def test_a_primary_whose_host_stayed_on_does_not_wait_for_a_reboot(heard: float,
     view = a_view(TWO, reports=[report], ages=ages, receiving_ages=ages)
     view.members["db1"] = msgspec.structs.replace(view.members["db1"], heard_seconds=heard)
     assert isinstance(decide(TWO, view).command, c.Lockout) == goes_on
+
+
+def test_a_restarted_primary_waits_for_a_replica_that_is_up_and_still_connects() -> None:
+    primary = a_source(clients=0, read_only=True, super_read_only=True)
+    replica = a_replica(channel=a_channel(receiver="CONNECTING", receiver_error_code=2003))
+    reports = [
+        a_report("db1", state=TWO, seen=primary, mysql=MySQLState.JOINING),
+        a_report("db2", state=TWO, seen=replica, mysql=MySQLState.JOINING),
+    ]
+    view = a_view(TWO, reports=reports, receiving_ages={"db2": 2 * GRACE_SECONDS})
+    view.members["db1"] = msgspec.structs.replace(view.members["db1"], heard_seconds=3600.0)
+    assert decide(TWO, view).command is None
+
+
+def test_a_flapping_replica_does_not_rest_while_the_primary_is_alone() -> None:
+    state = a_state(data=2, settings=AVAILABLE, sync_set=("db1",), locked=("db2",), required_acks=0)
+    view = a_view(state, reports=[a_report("db2", state=state, seen=STOPPED, mysql=MySQLState.JOINING)])
+    assert isinstance(maintain(state, msgspec.structs.replace(view, resting=("db2",))), c.Admit)
