@@ -30,16 +30,22 @@ _WAITING: Final = (
     do.EndTransactions,
     do.UnlockAccounts,
 )
-# Safety depends on these, or clients wait for them.
-_URGENT: Final = (
+_CLOSING: Final = (
+    do.Fence,
     do.StopReceiver,
     do.StopWriting,
-    do.LeaveGroup,
+    do.RaiseAcks,
     do.LockAccounts,
-    do.BecomeSource,
-    do.ForceGroup,
+    do.LeaveGroup,
     do.HoldWrites,
 )
+# Clients wait for these.
+_URGENT: Final = (do.BecomeSource, do.ForceGroup)
+
+
+def closes(action: do.Action) -> bool:
+    """Whether `action` restricts mysqld, so that safety depends on it."""
+    return isinstance(action, _CLOSING) or (isinstance(action, do.KeepSettings) and not action.persisted)
 
 
 @dataclasses.dataclass
@@ -79,12 +85,12 @@ class ActionBackoff:
         return next((streak for streak in self._streaks if streak.action == action), None)
 
     def is_due(self, action: do.Action, now: float, *, awaited: bool) -> bool:
-        """Whether `action` may run now. `awaited`: writes wait for this member, so every pause is short."""
+        """Whether `action` may run now. `awaited`: writes or a closing action wait for it, so every pause is short."""
         streak = self._find(action)
         if streak is None or isinstance(action, do.RaiseAcks):  # until then, an outsider's acknowledgement counts
             return True
-        restores = isinstance(action, do.KeepSettings) and not action.persisted
-        is_urgent = awaited or restores or isinstance(action, _URGENT)
+        # Memory never delays the fence of a writable server. That of a read-only one can wait.
+        is_urgent = awaited or isinstance(action, _URGENT) or (closes(action) and not isinstance(action, do.Fence))
         return now - streak.began >= (min(streak.pause, RETRY_SECONDS) if is_urgent else streak.pause)
 
     def begins(self, action: do.Action, now: float) -> None:
@@ -98,6 +104,10 @@ class ActionBackoff:
             if error is None and (streak.error is not None or isinstance(action, _WAITING)):
                 self._streaks.remove(streak)
             streak.error = error
+        if error is None and isinstance(action, do.RaiseAcks):
+            # Each time an outsider reconnects, the number goes up and later down again. Both have had their effect.
+            changes_acks = (do.RaiseAcks, do.BecomeSource)
+            self._streaks = [s for s in self._streaks if s.error or not isinstance(s.action, changes_acks)]
 
     def trouble(self, note: str) -> str:
         """Describe the action that has repeated most often, "" if none repeats.

@@ -30,7 +30,7 @@ from raftctl.planner.actions import (
     Rebuild,
     StartApplier,
 )
-from raftctl.planner.backoff import ActionBackoff
+from raftctl.planner.backoff import ActionBackoff, closes
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.harmless import Findings, amend
@@ -120,6 +120,7 @@ class Memory:
         self._opened_at = float("-inf")
         self._pace = Pace()
         self._backoff = ActionBackoff()
+        self._planned: tuple[Action, ...] = ()
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
         self._slow_group = slow_group()
@@ -163,12 +164,14 @@ class Memory:
             plan = rules.decide_local(state, self._me, seen, context)
             plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
             applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
-            if applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds:
+            is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
+            if is_blocked and not any(map(closes, plan.actions)):
                 plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
         elif probe.state is MySQLState.UNRESPONSIVE:
             plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
         if seen is not None and not plan.actions:
             self._lock_wait = False  # no action needs the lock now
+        self._planned = plan.actions
         self.report = self._make_report(state, probe, plan, context, known, now)
         return plan
 
@@ -308,7 +311,9 @@ class Memory:
         if isinstance(action, Fence) and (seen is None or not seen.is_read_only):
             return True
         is_closed_primary = state.primary == self._me and not (seen and seen.writable)
-        return self._backoff.is_due(action, now, awaited=state.phase is not Phase.STEADY or is_closed_primary)
+        behind = self._planned[self._planned.index(action) + 1 :] if action in self._planned else ()
+        awaited = state.phase is not Phase.STEADY or is_closed_primary or any(map(closes, behind))
+        return self._backoff.is_due(action, now, awaited=awaited)
 
     def begins(self, action: Action, now: float) -> None:
         """Record that `action` starts now."""

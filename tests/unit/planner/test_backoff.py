@@ -10,9 +10,17 @@ import pytest
 from raftctl.cluster.commands import Admit
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner import actions as do
-from raftctl.planner.backoff import FREE_TRIES, PAUSE_SECONDS_MAX, STAYED_SECONDS, ReadmissionBackoff
+from raftctl.planner.backoff import (
+    FREE_TRIES,
+    PAUSE_SECONDS_MAX,
+    REPORTED_TRIES,
+    STAYED_SECONDS,
+    ActionBackoff,
+    ReadmissionBackoff,
+)
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.pace import RETRY_SECONDS
 from raftctl.planner.semi_sync.sync_set import maintain
@@ -114,6 +122,56 @@ def test_an_idle_session_loses_a_gtid_only_if_the_applier_waits_for_it(applies: 
     memory = Memory("db2", 0.0)
     plans = [memory.observed(STATE, ProbeResult(1, seen), KNOWN, now) for now in (0.0, 3.0)]
     assert [do.FreeGTIDs() in plan.actions for plan in plans] == [False, applies]
+
+
+@pytest.mark.parametrize(
+    ("state", "writable", "first"), [(STATE, True, do.Fence), (a_change(Phase.FAILOVER), False, do.StopReceiver)]
+)
+def test_freeing_a_gtid_never_precedes_a_closing_action(state: ClusterState, writable: bool, first: type) -> None:
+    closed = {"read_only": not writable, "super_read_only": not writable}
+    seen = a_replica(executed="A:1-100", received="A:101", gtid_reserved=gtids("A:101"), **closed)
+    memory = Memory("db2", 0.0)
+    plans = [memory.observed(state, ProbeResult(1, seen), KNOWN, now) for now in (0.0, 3.0)]
+    assert [type(plan.actions[0]) for plan in plans] == [first, first]
+
+
+def test_an_action_in_front_of_a_closing_one_stays_quick() -> None:
+    state, memory = a_state(locked=("db3",)), Memory("db1", 0.0)
+    memory.observed(state, ProbeResult(1, a_source()), KNOWN, 0.0)
+    memory.done(do.BecomeSource(state.source_acks), state.epoch, 0.0)
+    actions = memory.observed(state, ProbeResult(1, a_source()), KNOWN, 0.0).actions
+    assert [type(action) for action in actions[:2]] == [do.KeepAccounts, do.LockAccounts]
+    assert longest_pause(attempts(memory, state, a_source(), error="refused")) <= RETRY_SECONDS + 2 * STEP
+
+
+@pytest.mark.parametrize("connected_seconds", [1, 2, 5])
+def test_an_outsider_that_reconnects_is_counted_at_once_and_is_no_trouble(connected_seconds: int) -> None:
+    state, memory, acks, raised = a_state(data=2), Memory("db1", 0.0), 1, 0
+    known = msgspec.structs.replace(KNOWN, reports={"db2": a_report("db2", state=state)})
+    for now in (step / 4 for step in range(480)):
+        session, since = divmod(now, connected_seconds + 1)
+        readers = (Reader(100 + int(session), "cdc", "x", acknowledges=True),) if since < connected_seconds else ()
+        seen = a_source(acks=acks, clients=1 + len(readers), readers=readers)
+        for action in memory.observed(state, ProbeResult(1, seen), known, now).actions:
+            if not memory.is_due(action, state, now):
+                break
+            memory.begins(action, now)
+            memory.done(action, state.epoch, now)
+            raised += isinstance(action, do.RaiseAcks)
+            acks = action.acks if isinstance(action, do.RaiseAcks | do.BecomeSource) else acks
+        assert acks > len(readers)
+        assert memory.report.mysql
+        assert memory.report.mysql.error == ""
+    assert raised > REPORTED_TRIES
+
+
+def test_raising_the_acknowledgements_never_pauses_but_its_failure_is_reported() -> None:
+    backoff, action = ActionBackoff(), do.RaiseAcks(2)
+    for now in range(20):
+        backoff.begins(action, now)
+        backoff.ends(action, "refused")
+        assert backoff.is_due(action, now, awaited=False)
+    assert "refused" in backoff.trouble("")
 
 
 def test_the_report_says_how_long_the_same_commits_have_waited() -> None:
