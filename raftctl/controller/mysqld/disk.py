@@ -10,8 +10,8 @@ A full disk is treated as stalled, because commits wait for free space without a
 (https://dev.mysql.com/doc/refman/8.4/en/full-disk.html).
 
 ZFS, btrfs and NFS have no write counter. There, mysqld's completed transactions stand in for it. That says less about
-a busy disk, so a test write must hang for longer. These file systems may also report wrong free space, so only a
-"disk full" error counts."""
+a busy disk, so a single test write must hang for longer. These file systems may also report wrong free space, so only
+a "disk full" error counts."""
 
 from __future__ import annotations
 
@@ -74,6 +74,7 @@ class DiskWatch:
         self._writing: threading.Thread | None = None
         self._device: int | None = None
         self._count: object = None
+        self._finished = self._finished_before = 0  # test writes that have returned, now and at the last check
         self._completed_before: dict[int, int | None] = {}  # each device's write counter at the last test write
         self._checked = self._began = self.clock() - PROBE_INTERVAL_SECONDS
         self._waited = 0.0
@@ -85,6 +86,7 @@ class DiskWatch:
         `executed` is mysqld's GTID set, None if mysqld does not answer."""
         now, since = self.clock(), self._checked
         self._checked = now
+        finished_before, self._finished_before = self._finished_before, self._finished
         if self._writing is None or not self._writing.is_alive():
             self._count = None
             self._waited = self._waited + min(now - since, GAP_SECONDS_MAX) if self.full else 0.0
@@ -96,7 +98,7 @@ class DiskWatch:
             return self._waited
         count = None if self._device is None else self.completed(self._device)
         mark = count if count is not None else executed or self._count
-        progress = mark != self._count and self.full is None
+        progress = (mark != self._count or self._finished_before != finished_before) and self.full is None
         self._waited = 0.0 if progress else self._waited + min(now - since, GAP_SECONDS_MAX)
         self._count = mark
         is_certain = count is not None or self.full is not None or self._waited >= UNCOUNTED_SECONDS
@@ -116,4 +118,5 @@ class DiskWatch:
             except OSError as error:  # an error is not a stall, and mysqld notices I/O errors itself
                 full = directory if error.errno in _FULL else full
                 logger.info("cannot write to %s: %s", directory, error)
+            self._finished += 1
         self.full = full

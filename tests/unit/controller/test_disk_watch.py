@@ -79,6 +79,23 @@ def test_a_device_without_counters_is_only_busy_while_mysqld_commits(disk: Disk)
     assert {disk.check(executed=f"A:1-{1 + n // 20}") for n in range(200)} == {0.0}
 
 
+def test_slow_writes_to_several_directories_do_not_add_up() -> None:
+    now, began, may_return = 0.0, threading.Semaphore(0), threading.Semaphore(0)
+
+    def write(_: Path, *, sync: bool) -> None:
+        began.release()
+        may_return.acquire(timeout=30)
+
+    watch, directories = DiskWatch(write=write, completed=lambda _: None, clock=lambda: now), [Path("/")] * 3
+    watch.check(directories)
+    for _ in directories:
+        assert began.acquire(timeout=30)
+        for _ in range(int(UNCOUNTED_SECONDS) - 1):
+            now += 1.0
+            assert watch.check(directories, executed="A:1-5") == 0
+        may_return.release()
+
+
 def test_a_long_time_between_two_checks_counts_little(disk: Disk) -> None:
     """This process itself did not run, so the state of the disk was unknown."""
     disk.begin()
