@@ -1,11 +1,12 @@
 """This controller's history entries, which wait here until a leader accepts them.
 
 The history keeps a limited number of entries. So an entry that repeats is written less and less often, and says how
-often it has occurred."""
+often it has occurred. Entries about removed data are never merged, unless they are equal."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import re
 import time
@@ -16,7 +17,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.commands import Record
-from raftctl.cluster.events import Event
+from raftctl.cluster.events import Event, Severity
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import MemberRequest, WriteHistory
 from raftctl.controller.coordination.operations import NO_QUORUM, OperationResult
@@ -26,30 +27,54 @@ ENTRIES_MAX: Final = 200  # the oldest are dropped; they are in this host's log 
 RETRY_SECONDS: Final = 1.0
 FREE_REPEATS: Final = 5  # so many equal entries are written at once
 HOLD_SECONDS: Final = 30.0  # the time until the next one is written; it doubles with each
-HOLD_SECONDS_MAX: Final = 86400.0
-FORGET_SECONDS: Final = 7200.0  # after this time without it, an entry counts as new
+HOLD_SECONDS_MAX: Final = 600.0  # so a warning that repeats without end makes about 150 entries a day
+INFO_HOLD_SECONDS_MAX: Final = 3600.0
+FORGET_SECONDS: Final = 1800.0  # after this time without it, an entry counts as new
+NAMES_MAX: Final = 20  # of the entries that one entry stands for
+LAST_WRITE_SECONDS: Final = 1.0  # a controller that stops waits this long for the leader to take the held entries
 _NO_DETAIL: Final[Mapping[str, str | int | float | bool]] = {}
 _NUMBER: Final = re.compile(r"\b[0-9]+(-[0-9]+)?\b")  # counts, durations and GTID ranges, but not the 2 in "db2"
+_NAME: Final = re.compile(r"[^\s,;()]*(?:[@/]|[0-9]\.[0-9]+\.[0-9])[^\s,;()]*")  # accounts, files and IP addresses
+_ABOUT_REMOVED_DATA: Final = frozenset(
+    {
+        Event.ERRANT_SAVED,
+        Event.ERRANT_NOT_SAVED,
+        Event.UNACKNOWLEDGED_REMOVED,
+        Event.TABLES_EMPTIED,
+        Event.XA_DISCARDED,
+        Event.DATA_DAMAGED,
+    }
+)
 
 
 @dataclasses.dataclass
 class _Repeated:
-    """Entries that differ only in their numbers. `held` is the latest one, if it is not written yet."""
+    """Entries that differ only in their numbers.
+
+    `held` is the latest one, if it is not written yet. `names` are from all that are not written yet."""
 
     count: int = 0
     last_at: float = 0.0
     due_at: float = float("-inf")
     hold_seconds: float = HOLD_SECONDS
     held: Record | None = None
+    names: list[str] = dataclasses.field(default_factory=list)
+
+    def hold(self, record: Record, now: float) -> None:
+        self.count, self.last_at, self.held = self.count + 1, now, record
+        self.names = list(dict.fromkeys([*self.names, *_NAME.findall(record.why)]))[:NAMES_MAX]
 
     def release(self, now: float) -> Record:
         assert self.held is not None
-        record, self.held = self.held, None
+        record, names, event = self.held, self.names, Event(self.held.kind)
+        self.held, self.names = None, []
         if self.count >= FREE_REPEATS:
-            self.due_at, self.hold_seconds = now + self.hold_seconds, min(2 * self.hold_seconds, HOLD_SECONDS_MAX)
+            longest = INFO_HOLD_SECONDS_MAX if event.severity is Severity.INFO else HOLD_SECONDS_MAX
+            self.due_at, self.hold_seconds = now + self.hold_seconds, min(2 * self.hold_seconds, longest)
         if self.count <= FREE_REPEATS:
             return record
-        why = f"{record.why or Event(record.kind).meaning} ({self.count} times so far)"
+        others = ", ".join(name for name in names if name not in _NAME.findall(record.why))
+        why = f"{record.why or event.meaning} ({self.count} times so far{f'; also {others}' if others else ''})"
         return msgspec.structs.replace(record, why=why, detail=record.detail | {"repeated": self.count})
 
 
@@ -77,8 +102,8 @@ class History:
         epoch = self._log.state.epoch if epoch is None else epoch
         record = Record(kind=kind, member=member or self._me, epoch=epoch, why=why, detail=dict(detail))
         self.release()
-        repeated = self._repeated.setdefault((kind, record.member, epoch, _NUMBER.sub("", why)), _Repeated())
-        repeated.count, repeated.last_at, repeated.held = repeated.count + 1, self._clock(), record
+        text = f"{why} {record.detail}" if kind in _ABOUT_REMOVED_DATA else _NUMBER.sub("", why)
+        self._repeated.setdefault((kind, record.member, epoch, text), _Repeated()).hold(record, self._clock())
         self.release()
         self._added.set()
 
@@ -93,12 +118,22 @@ class History:
                 del self._repeated[key]
 
     async def write(self, ask: Callable[[MemberRequest], Awaitable[OperationResult]]) -> None:
-        """Send the entries to the leader with `ask`. Never returns."""
-        while True:
-            while self.waiting:
-                request = WriteHistory(self.waiting.popleft())
-                while (await ask(request)).reason == NO_QUORUM:  # noqa: ASYNC110 (no event to wait for)
-                    await asyncio.sleep(RETRY_SECONDS)
-            self._added.clear()
-            await wait_for(self._added, HOLD_SECONDS if self._repeated else None)
-            self.release()
+        """Send the entries to the leader with `ask`. Never returns. If it is cancelled, it sends the held entries."""
+        try:
+            while True:
+                await self._send(ask)
+                self._added.clear()
+                await wait_for(self._added, HOLD_SECONDS if self._repeated else None)
+                self.release()
+        except asyncio.CancelledError:
+            if held := [r.release(self._clock()) for r in self._repeated.values() if r.held is not None]:
+                self.waiting.extend(held)
+                with contextlib.suppress(Exception):  # no failure may replace the cancellation
+                    await asyncio.wait_for(self._send(ask), LAST_WRITE_SECONDS)
+            raise
+
+    async def _send(self, ask: Callable[[MemberRequest], Awaitable[OperationResult]]) -> None:
+        while self.waiting:
+            request = WriteHistory(self.waiting.popleft())
+            while (await ask(request)).reason == NO_QUORUM:  # noqa: ASYNC110 (no event to wait for)
+                await asyncio.sleep(RETRY_SECONDS)
