@@ -3,8 +3,10 @@
 That member refuses the new host's Raft connections. If the two are needed for a majority, no leader can tell it of the
 change. So the new host sends its list of members to that member's API.
 
-A removed host still has a valid certificate, and must not be able to do the same. But its certificate is older than
-the last change of members that the receiver knows."""
+A removed host still has a valid certificate. It is refused if that is older than the last change of members that the
+receiver knows. But the receiver cannot recognize a host that was both added and removed meanwhile. So the sender only
+becomes a guest, which may exchange Raft messages. Raft's safety does not depend on who is connected: a vote counts only
+in the candidate's own configuration, and each majority of an outdated one includes a voter with a newer log."""
 
 from __future__ import annotations
 
@@ -43,6 +45,15 @@ async def introduce(me: str, known: KnownMembers, raft: RaftNode, context: Calla
             client = ApiClient(context())
             missing = [member for name, member in member_list.members.items() if name not in (me, *status.connected)]
             await asyncio.gather(*(asyncio.to_thread(_send, client, member, member_list) for member in missing))
+
+
+async def check_guests(known: KnownMembers, raft: RaftNode) -> None:
+    """After each introduction, wait for a leader. Its log then decides who is a member. Never returns."""
+    while True:
+        await known.has_guests.wait()
+        with contextlib.suppress(TimeoutError):
+            await raft.read_index(timeout=CALL_SECONDS)
+            known.log_confirmed()
 
 
 def _send(client: ApiClient, member: Member, member_list: MemberList) -> None:

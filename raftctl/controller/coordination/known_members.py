@@ -75,7 +75,10 @@ class MembersFile:
 class KnownMembers:
     """Keeps `newest`, the newest known member list, and tells Raft to connect to its members.
 
-    The list comes from the log or from another member. Only lists from the log are saved in `members.json`."""
+    The list comes from the log or from another member. Only lists from the log are saved in `members.json`.
+
+    Raft also connects to `guests`: hosts that have introduced themselves. They are in no list, and so reach no other
+    member. They stay until a leader has confirmed the log."""
 
     def __init__(self, directory: Path, peers: dict[str, Member], incarnation: int, log: ClusterLog) -> None:
         self._file = MembersFile(directory)
@@ -89,6 +92,8 @@ class KnownMembers:
             saved = msgspec.structs.replace(saved, number=OLDEST)
         self._saved = self.newest = saved
         self._confirmed = False
+        self._guests: dict[str, Member] = {}
+        self.has_guests = asyncio.Event()
         self._raft: RaftNode | None = None
         log.listen(self._state_changed)
 
@@ -102,12 +107,17 @@ class KnownMembers:
         return state.members if state.members and state.member_changes >= self.newest.number else self.newest.members
 
     @property
+    def guests(self) -> dict[str, Member]:
+        return {name: member for name, member in self._guests.items() if name not in self.newest.members}
+
+    @property
     def addresses(self) -> dict[str, Address]:
-        return {name: Address(*split_address(member.raft)) for name, member in self.newest.members.items()}
+        peers = self.newest.members | self.guests
+        return {name: Address(*split_address(member.raft)) for name, member in peers.items()}
 
     @property
     def uids(self) -> dict[str, str]:
-        return {name: member.uid for name, member in self.newest.members.items() if member.uid}
+        return {name: member.uid for name, member in (self.newest.members | self.guests).items() if member.uid}
 
     def log_confirmed(self) -> None:
         """Start using the Raft log's member list. Call this only when the log is current.
@@ -116,6 +126,10 @@ class KnownMembers:
         that list, or its name might still belong to a host that was replaced."""
         self._confirmed = True
         self._follow_log()
+        if self._guests:
+            self._guests = {}
+            self.has_guests.clear()
+            self._connect()
 
     def _state_changed(self, _: ClusterState, after: ClusterState) -> None:
         if after.member_changes > self._saved.number:
@@ -135,13 +149,17 @@ class KnownMembers:
         return msgspec.structs.replace(self.newest, incarnation=self._incarnation)
 
     def introduced(self, member_list: MemberList, *, me: Subject, sender: Subject, issued_at: float) -> bool:
-        """Use the list of a host that was added while this one was off. Return False if the list is refused.
+        """Accept a host that was added while this one was off as a guest. Return False if it is refused.
 
         `issued_at`: when the sender's certificate was issued. Call this only while there is no leader."""
         listed = {Subject(name, member.uid) for name, member in member_list.members.items()}
         is_newer = member_list.incarnation == self._incarnation and member_list.number > self.newest.number
         if not is_newer or not {me, sender} <= listed or any(map(what_is_wrong, member_list.members.values())):
             return False
+        if sender.name in self.newest.members:
+            return False  # a guest must not take the place of a member
+        if self._log.state.member_changes > self._saved.number:
+            return False  # the saved list is outdated, so its age does not show who has been removed
         try:
             saved_at = self._file.saved_at()
         except OSError:
@@ -149,13 +167,19 @@ class KnownMembers:
         # A host that was added may have predecessors, but only its first saved list shows since when they are gone.
         if bool(me.uid) if saved_at is None else issued_at <= saved_at:
             return False
-        logger.warning("%s was added while this host was away; using its list of members", sender.name)
-        self.use(member_list)
+        logger.warning("%s says that it was added while this host was away; accepting its Raft messages", sender.name)
+        self._guests[sender.name] = member_list.members[sender.name]
+        self._confirmed = False  # while the log catches up, it passes through lists that lack the guest
+        self.has_guests.set()
+        self._connect()
         return True
 
     def use(self, member_list: MemberList) -> None:
         """Connect to the members of this list, if it is newer."""
         if member_list.number > self.newest.number:
             self.newest = member_list
-            assert self._raft is not None
-            self._raft.set_peers(self.addresses, self.uids)
+            self._connect()
+
+    def _connect(self) -> None:
+        assert self._raft is not None
+        self._raft.set_peers(self.addresses, self.uids)

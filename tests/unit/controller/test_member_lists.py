@@ -18,7 +18,7 @@ from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_nod
 from raftctl.cluster.codec import pack
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller.api.routes import Api
-from raftctl.controller.coordination import introductions, known_members
+from raftctl.controller.coordination import introductions, known_members, messages
 from raftctl.controller.coordination.known_members import FILE, MemberList, MembersFile
 from raftctl.controller.node import Node
 from raftctl.member_files import incarnation
@@ -186,9 +186,10 @@ async def test_a_new_host_introduces_itself_to_one_that_was_off(
     try:
         async with running(was_off, new):
             await until(lambda: was_off.started and "w4" in was_off.raft.status().connected)
+            was_off._dispatcher.received("w4", messages.encode(messages.MemberListMessage(10**9, after)))
     finally:
         await api.close()
-    assert was_off.members == after
+    assert was_off.members == before, "the new host's own list does not count"
 
 
 @pytest.mark.parametrize(
@@ -210,4 +211,40 @@ async def test_who_may_introduce_itself(
     known = controller(tmp_path, "w1", before).known
     offered = MemberList(number, after, incarnation)
     assert known.introduced(offered, me=Subject("w1"), sender=Subject("w4", uid), issued_at=issued_at) == accepted
-    assert known.members == (after if accepted else before)
+    assert known.addresses.keys() == before.keys() | ({"w4"} if accepted else set())
+    assert known.members == before
+    assert known.offered == known.newest == MemberList(1, before)
+
+
+async def test_an_introduction_neither_replaces_a_member_nor_relies_on_an_outdated_list(tmp_path: Path) -> None:
+    before, after = replaced()
+    save_list(tmp_path, MemberList(1, before), at=1000.0)
+    node, uid = controller(tmp_path, "w1", before), after["w4"].uid
+    namesake = MemberList(3, before | {"w2": msgspec.structs.replace(before["w2"], uid=uid)})
+    assert not node.known.introduced(namesake, me=Subject("w1"), sender=Subject("w2", uid), issued_at=1001.0)
+    node.log.load_snapshot(pack(ClusterState(members=before, member_changes=2)))
+    assert not node.known.introduced(MemberList(3, after), me=Subject("w1"), sender=Subject("w4", uid), issued_at=1001)
+
+
+async def test_a_guest_stays_while_the_log_catches_up(tmp_path: Path) -> None:
+    before, after = replaced()
+    save_list(tmp_path, MemberList(1, before), at=1000.0)
+    node, sender = controller(tmp_path, "w1", before), Subject("w4", after["w4"].uid)
+    node.known.log_confirmed()
+    assert node.known.introduced(MemberList(3, after), me=Subject("w1"), sender=sender, issued_at=1001.0)
+    for number, members in ((2, {name: before[name] for name in ("w1", "w2")}), (3, after)):
+        node.log.load_snapshot(pack(ClusterState(members=members, member_changes=number)))
+        await asyncio.sleep(0)
+        assert node.known.guests.keys() == {"w4"}
+    node.known.log_confirmed()
+    assert (node.known.guests, node.known.addresses.keys()) == ({}, after.keys())
+
+
+async def test_a_guest_that_the_confirmed_log_does_not_name_is_dropped(tmp_path: Path) -> None:
+    _, after = replaced()
+    peers = {"w1": after["w1"]}
+    node, sender = controller(tmp_path, "w1", peers), Subject("w4", after["w4"].uid)
+    async with running(node):
+        await until(lambda: node._confirmed)
+        assert node.known.introduced(MemberList(10**9, after), me=Subject("w1"), sender=sender, issued_at=1001.0)
+        await until(lambda: node.known.addresses.keys() == peers.keys())
