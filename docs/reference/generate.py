@@ -48,7 +48,7 @@ _PATHS: Final = {
     "/v1/settings": "replace the settings of the cluster",
     "/v1/commands/init": "for `raftctl bootstrap`: create the cluster",
     "/v1/pre-stop": "for the host itself: make another member the primary before this mysqld stops",
-    "/v1/introduce": "for a host that was added while this one was off: its list of members, if there is no leader",
+    "/v1/introduce": "for a host that was added while this one was off: accept its Raft messages if there is no leader",
 }
 
 

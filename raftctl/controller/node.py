@@ -29,7 +29,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.dispatch import Dispatcher
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
-from raftctl.controller.coordination.introductions import introduce
+from raftctl.controller.coordination.introductions import check_guests, introduce
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.leader_requests import LeaderRequests
@@ -265,6 +265,7 @@ class Node:
             "writing history": partial(self.history.write, self.requests.ask),
             "leading": self.leader.run,
             "confirming the state": self._confirm,
+            "checking introduced hosts": partial(check_guests, self.known, self.raft),
         }
         if self.config.joins:
             tasks["introducing this host"] = partial(

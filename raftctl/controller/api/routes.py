@@ -212,7 +212,7 @@ class Api:
         return _outcome(await self._node.requests.ask(PreStop()))
 
     async def introduce(self, request: web.Request) -> web.Response:
-        """Accept the list of members from a host that was added while this one was off."""
+        """Accept Raft messages from a host that was added while this one was off."""
         node, connection = self._node, request.get_extra_info("ssl_object")
         if (sender := peer_subject(connection)) is None:
             return _answer(401, reason="no-certificate", text="this path needs a client certificate of the cluster")

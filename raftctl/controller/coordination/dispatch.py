@@ -33,6 +33,8 @@ class Dispatcher:
     poke: Callable[[], None]  # probes this host's mysqld now
 
     def received(self, peer: str, body: bytes) -> None:
+        if peer in self.known.guests:
+            return  # it may be a removed host
         try:
             message = messages.decode(body)
         except (msgspec.DecodeError, ValueError) as error:
