@@ -44,6 +44,7 @@ from raftctl.planner.actions import (
     UnlockAccounts,
     UseGroupAccount,
 )
+from raftctl.planner.group.awaited import is_awaited, must_free_applier
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
@@ -62,6 +63,14 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     """Return the actions for member `me`. Requires a fresh observation of a reachable mysqld."""
     if state.phase is Phase.UNINITIALIZED:
         return LocalPlan(note="knows no cluster yet")
+    plan = _decide(state, me, seen, context)
+    if LeaveGroup(kill=True) not in plan.actions and must_free_applier(state, me, seen, context):
+        # First, because account changes, STOP GROUP_REPLICATION and a change of primary all wait for the applier.
+        return msgspec.structs.replace(plan, actions=(FreeApplier(), *plan.actions))
+    return plan
+
+
+def _decide(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     group = view_of(seen)
     if group.is_foreign:
         return _foreign(state, me, seen, context)
@@ -138,11 +147,9 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     is_due = context.writes_held or (context.stays_closed and state.is_failover_automatic)
     if is_due and not is_short and state.phase is Phase.STEADY:
         return LocalPlan((EnableWrites(0),), note="accepts writes again")
-    actions = _keep_locks(state, me, context)
+    actions = _keep_locks(state, me, seen, context)
     if state.phase is Phase.SWITCHOVER and state.target == me and not group.is_primary:
         actions += (BecomePrimary(),)
-    if (group.is_primary or is_short or state.phase is Phase.PROMOTING) and seen.read_only and context.held_up:
-        actions = (FreeApplier(), *actions)  # writes wait until this member has applied what it received
     if group.state is GroupState.RECOVERING:
         if _lasting_error(seen, context):
             return LocalPlan((LeaveGroup(),), note="leaves the group: its data differ from the group's data")
@@ -218,7 +225,7 @@ def _is_to_stay_out(state: ClusterState, me: str) -> bool:
 
 
 def _without_majority(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-    locks = _keep_locks(state, me, context)
+    locks = _keep_locks(state, me, seen, context)
     if _may_go_on_alone(state, me, seen):
         return LocalPlan(locks or (ForceGroup(offline=needs_others(state, view_of(seen))),), note="goes on alone")
     if state.phase is Phase.FAILOVER:
@@ -235,7 +242,7 @@ def _may_go_on_alone(state: ClusterState, me: str, seen: MySQLObservation) -> bo
     return state.failover_cause == Cause.LAST_OF_TWO and state.target == me and len(others) == 1
 
 
-def _keep_locks(state: ClusterState, me: str, context: LocalContext) -> tuple[Action, ...]:
+def _keep_locks(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
     """Create the replication accounts, and lock the accounts of the members in `state.locked`.
 
     One server with unlocked accounts would let those members into the group. So each server locks them
@@ -248,8 +255,7 @@ def _keep_locks(state: ClusterState, me: str, context: LocalContext) -> tuple[Ac
     if context.proofs.locked != others:
         actions += (LockAccounts(others),)
     # Writes wait for this member, so end backups that block account statements. A late ForceGroup takes a minute.
-    is_awaited = state.phase is not Phase.STEADY and me in (state.target, state.primary)
-    if actions and is_awaited and (context.held_up or state.phase is Phase.FAILOVER):
+    if actions and is_awaited(state, me, view_of(seen)) and (context.held_up or state.phase is Phase.FAILOVER):
         return (FreeAccounts(), *actions)
     # A member that this server refuses is ONLINE as long as a third one passes their messages on. When that one fails,
     # these two have no majority. So an unlock does not wait for a backup, but a lock does.
@@ -291,7 +297,7 @@ def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalC
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
     found = FoundGroup(offline=needs_others(state, view_of(seen)))
-    return LocalPlan(_keep_locks(state, me, context) or (found,), note=_because("bootstraps the group", context))
+    return LocalPlan(_keep_locks(state, me, seen, context) or (found,), note=_because("bootstraps the group", context))
 
 
 def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
@@ -333,7 +339,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     if seen.channel is not None:  # the channel is left from the time when this was an async member
         return LocalPlan((ForgetSource(),), note="applies what it has received, then joins the group")
     join = (JoinGroup(),) if context.may_join else ()
-    return LocalPlan(_keep_locks(state, me, context) or join, note=_because("joins the group", context))
+    return LocalPlan(_keep_locks(state, me, seen, context) or join, note=_because("joins the group", context))
 
 
 def _is_new(state: ClusterState, primary_executed: GTIDSet) -> bool:

@@ -72,6 +72,55 @@ def test_an_unlock_does_not_wait_for_a_backup(me: str) -> None:
     assert held_up.actions == (do.UnlockAccounts(ALL), unlock)
 
 
+def with_state(group: GroupView, name: str, state: GroupState) -> GroupView:
+    members = tuple(replace(m, state=state) if m.server_uuid == name else m for m in group.members)
+    return replace(group, members=members)
+
+
+TWO = a_group("db2", ("db1", "db2"))
+LAST_OF_TWO = a_change(
+    Phase.FAILOVER, data=2, engine=Engine.GROUP, target="db2", failover_cause=c.Cause.LAST_OF_TWO.value, locked=("db1",)
+)
+
+
+@pytest.mark.parametrize(
+    ("state", "group", "frees"),
+    [
+        (LAST_OF_TWO, with_state(TWO, "db1", GroupState.UNREACHABLE), True),
+        (a_change(Phase.SWITCHOVER, engine=Engine.GROUP, target="db2"), a_group("db2"), True),
+        (a_change(Phase.SWITCHOVER, engine=Engine.GROUP, target="db3"), a_group("db2"), False),
+        (a_change(Phase.FAILOVER, engine=Engine.GROUP), with_state(a_group("db2"), "db2", GroupState.ERROR), True),
+        (STATE, with_state(TWO, "db2", GroupState.RECOVERING), True),
+        (STATE, with_state(a_group("db2"), "db2", GroupState.RECOVERING), False),
+        (STATE, a_group("db2"), False),
+    ],
+    ids=["last of two", "target", "bystander", "must leave", "writes are held", "writes go on", "secondary"],
+)
+def test_a_lock_is_ended_first_if_writes_wait_for_the_member(
+    state: ClusterState, group: GroupView, frees: bool
+) -> None:
+    seen = seen_in(replace(group, gtid_received=gtids("A:1-200")))
+    actions = rules.decide_local(state, "db2", seen, a_context(locked=None)).actions
+    assert (actions[0] == do.FreeApplier(), do.FreeApplier() in actions) == (frees, frees)
+
+
+@pytest.mark.parametrize("confirmed", [True, False])
+@pytest.mark.parametrize("read_only", [True, False])
+def test_a_new_primary_ends_the_lock_that_blocks_its_backlog(confirmed: bool, read_only: bool) -> None:
+    group = a_group("db2", primary="db2", gtid_received=gtids("A:1-200"))
+    seen = seen_in(group, read_only=read_only, super_read_only=read_only)
+    context = replace(a_context(held_up=True), confirmed=confirmed)
+    assert rules.decide_local(STATE, "db2", seen, context).actions[0] == do.FreeApplier()
+
+
+@pytest.mark.parametrize(("sync_set", "ends"), [(("db1", "db2"), True), (ALL, False)])
+def test_a_backup_does_not_keep_out_the_member_that_writes_wait_for(sync_set: tuple[str, ...], ends: bool) -> None:
+    state = a_state(engine=Engine.GROUP, sync_set=sync_set, locked=tuple(m for m in ALL if m not in sync_set))
+    seen, context = outside("db2"), a_context(locked=None, held_up=True)
+    context = replace(context, proofs=replace(context.proofs, primary_executed=seen.holds))
+    assert (do.FreeAccounts() in rules.decide_local(state, "db2", seen, context).actions) == ends
+
+
 # --- a mysqld that does not answer ------------------------------------------------------------------
 
 LOCKED_OUT = a_state(engine=Engine.GROUP, sync_set=("db1", "db2"), locked=("db3",))
