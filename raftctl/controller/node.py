@@ -194,6 +194,7 @@ class Node:
             password=self._password,
             held_by=self.questions.held_by,
             reports=self.leader.book.all_latest,
+            leader=lambda: self.raft.status().leader,
             cluster_id=self.config.cluster_id,
             clock=clock.now,
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -13,6 +14,7 @@ import msgspec
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.durable_file import write_durably
 from raftctl.formats import from_stored, to_stored
+from raftctl.mysql.group_logs import ORIGINS_PER_SECOND
 from raftctl.planner.group.record import GroupRecord, annotated, observed
 from raftctl.planner.memory import ProbeResult
 
@@ -45,11 +47,23 @@ class GroupRecordFile:
                     logger.warning("cannot write %s: %s", self._path, error.strerror)
             return self._record
 
-    def judged(self, probe: ProbeResult, *, confirmed: bool) -> ProbeResult:
+    def may_hold_writes(self) -> bool:
+        """Whether the leader can work with a read-only primary. Call this on the event loop.
+
+        A leader of release 1.0.0 (no `long_names`) would wait for it for ever, and admit no member meanwhile."""
+        report = self._context.reports().get(self._context.leader())
+        return report is None or report.long_names or report.member == self._context.me
+
+    def judged(self, probe: ProbeResult, *, confirmed: bool, may_hold_writes: bool) -> ProbeResult:
         """Record which group mysqld is in. Return the probe with what the record says about that group."""
         seen, state = probe.observation, self._context.log.state
         if seen is None or seen.group is None:
             return probe
-        record = self.change(partial(observed, state=state, me=self._context.me, group=seen.group, confirmed=confirmed))
+        me, now = self._context.me, int(time.time() * ORIGINS_PER_SECOND)
+        record = self.change(
+            partial(observed, state=state, me=me, group=seen.group, confirmed=confirmed, origin_now=now)
+        )
+        if not may_hold_writes:
+            record = msgspec.structs.replace(record, whole_in=None)
         seen = msgspec.structs.replace(seen, group=annotated(record, state, seen.group))
         return msgspec.structs.replace(probe, observation=seen)

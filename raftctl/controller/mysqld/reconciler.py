@@ -243,9 +243,12 @@ class MysqldReconciler:
     # --- probe and decide ------------------------------------------------------------------------------
 
     async def _probe(self) -> tuple[ProbeResult, CloneProgress | None]:
+        record = self._executor.group_record
+        may_hold = self._log.state.engine is Engine.GROUP and record.may_hold_writes()
+
         def probe() -> tuple[ProbeResult, CloneProgress | None]:
             found = self._observer.probe(with_clone=self._clone_watch.is_marked)
-            return self._executor.group_record.judged(found, confirmed=self.confirmed), self._observer.clone
+            return record.judged(found, confirmed=self.confirmed, may_hold_writes=may_hold), self._observer.clone
 
         return await asyncio.get_running_loop().run_in_executor(self._probing, probe)
 

@@ -44,14 +44,17 @@ class GroupRecord(msgspec.Struct, frozen=True):
     whole_in: str | None = None  # the `branch` in which the group last had enough members for the setting `durability`
 
 
-def observed(record: GroupRecord, state: ClusterState, me: str, group: GroupView, *, confirmed: bool) -> GroupRecord:
-    """Return the record after mysqld has shown `group`."""
+def observed(
+    record: GroupRecord, state: ClusterState, me: str, group: GroupView, *, confirmed: bool, origin_now: int = 0
+) -> GroupRecord:
+    """Return the record after mysqld has shown `group`. `origin_now`: the origin of a group that would begin now."""
     if record.foreign and record.foreign.server_uuid != group.server_uuid:
         record = replace(record, foreign=None)  # a rebuild has replaced the data
     if record.foreign or not group.origin or state.phase is Phase.UNINITIALIZED:
         return record
     if group.origin != record.origin:
-        newest = max(record.newest, group.origin)
+        # The error log may show a bootstrap from before the first record. The DBA has dealt with that one.
+        newest = max(record.newest, group.origin, 0 if record.origin else origin_now)
         if not _is_of_the_cluster(record, state, me, group):
             foreign = Foreign(group.server_uuid, group.origin)
             return replace(record, newest=newest, foreign=foreign) if confirmed else record
