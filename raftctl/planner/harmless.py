@@ -110,6 +110,8 @@ def amend(
     found: Findings,
 ) -> LocalPlan:
     """Add the repair to an engine's plan. Hold back a rebuild for transactions that are or may be harmless."""
+    if seen.group is not None and seen.group.is_foreign:
+        return plan  # whatever a second group has done, only a rebuild ends it
     if plan.errant:
         return _instead_of_rebuild(plan, state, found) or plan
     lacking = found.missing - seen.holds
@@ -119,7 +121,9 @@ def amend(
         return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking), *plan.actions))
     is_acknowledged = seen.semi_sync.can_commit(state.source_acks) and not context.commits_stalled
     is_open = role is MySQLState.PRIMARY and state.phase is Phase.STEADY and seen.writable and not context.just_opened
-    if is_open and is_acknowledged and not plan.actions:
+    # A group that is too small waits for a member, which cannot join before this commit.
+    is_held = context.writes_held and state.phase is Phase.STEADY and seen.group is not None and seen.group.has_majority
+    if ((is_open and is_acknowledged) or is_held) and not plan.actions:
         return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking, as_primary=True),))
     return plan
 
