@@ -266,7 +266,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     # A founder accepts writes only after it has applied everything, so prefer one that is not behind.
     behind = [m for m in able if (seen := left[m].observation) and not seen.holds <= seen.gtid_executed]
     # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
-    able = [m for m in able if _foreign_gtids(left[m])] or able
+    most = max(_foreign_gtids(left[m]).count() for m in able)
+    able = [m for m in able if _foreign_gtids(left[m]).count() == most]
     founder = min(able, key=lambda m: (m != state.target, m == failed, m in behind, -state.members[m].priority, m))
     return Verdict(
         Promote(

@@ -389,8 +389,8 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
     The epoch is a number that grows with each change of primary. The promise ends when the epoch changes."""
     # A member with an unfinished CLONE may promise too: the group had all its transactions when the CLONE began.
     group = view_of(seen)
-    if group.is_foreign and group.foreign_gtids is None:
-        return 0  # its GTIDs prove nothing yet
+    if group.is_foreign and (group.foreign_gtids is None or not context.confirmed):
+        return 0  # its GTIDs prove nothing until it reports which ones are errant
     proven = context.proofs.stopped_epoch == state.epoch and group.state is GroupState.OFFLINE
     goes = _is_to_stay_out(state, me) and context.proofs.primary_executed is not None
     waits = state.phase is Phase.FAILOVER or me in state.locked or goes

@@ -10,7 +10,7 @@ from typing import Final
 
 from raftctl.cluster.commands import Admit, BeginRebuild, Lockout
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import lacks_members
+from raftctl.cluster.group import lacks_members, members_needed, needs_others
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.group.requests import request_switchover
 from raftctl.planner.group.views import has_left, is_ready_primary
@@ -81,6 +81,20 @@ def _leaves_too_few(state: ClusterState, view: ClusterView, name: str) -> Refusa
     return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, f"bring {away} back, or remove {away} first")
 
 
+def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """Also refuse a rebuild if the policy `strict` would stop all writes for as long as the CLONE takes."""
+    if refusal := _leaves_too_few(state, view, name):
+        return refusal
+    report = view.up(state, name)
+    group = report.observation.group if report and report.observation else None
+    online = [m for m in state.data_members if _is_online(state, view, m)]
+    if group is None or not needs_others(state, group) or name not in online or len(online) != members_needed(state):
+        return None
+    text = f"`durability_policy: strict` needs {len(online)} members in the group: writes would stop without {name}"
+    hint = "bring another data member into the group, or run `raftctl config set durability_policy=available`"
+    return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, hint)
+
+
 def _is_online(state: ClusterState, view: ClusterView, name: str) -> bool:
     report = view.up(state, name)
     if report is None or report.mysql is None:
@@ -96,5 +110,5 @@ membership_rules: Final = Membership(
     may_retire=_may_retire,
     admit=admit,
     refuse_removal=_leaves_too_few,
-    refuse_rebuild=_leaves_too_few,
+    refuse_rebuild=_needed_meanwhile,
 )

@@ -18,7 +18,9 @@ from raftctl.planner import group as rules
 from raftctl.planner.group import memory as limits
 from raftctl.planner.group.local import END_CLIENTS_SECONDS, END_MYSQLD_SECONDS
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord, annotated, bootstrapped, observed
+from raftctl.planner.harmless import Findings, amend
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.plans import LocalPlan
 from raftctl.planner.refusal import Reason
 from raftctl.planner.stalls import CLOSED_SECONDS, HANGING_SECONDS
 from tests.support.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view, gtids
@@ -345,6 +347,23 @@ def test_the_leader_admits_members_to_a_primary_whose_writes_are_held() -> None:
         assert isinstance(rules.decide(state, a_view(state, reports=[held, waits])).command, command)
 
 
+def test_a_primary_whose_writes_are_held_repairs_what_keeps_a_member_from_joining() -> None:
+    flush = gtids("B:1")
+    seen, context = seen_in(ALONE, **CLOSED), a_context(writes_held=True)
+    plan = amend(LocalPlan(), STATE, seen, MySQLState.FENCED, context, Findings(missing=flush))
+    assert plan.actions == (do.CommitEmpty(flush, as_primary=True),)
+
+
+@pytest.mark.parametrize(
+    ("data", "policy", "begins"), [(2, "strict", False), (2, "available", True), (3, "strict", True)]
+)
+def test_no_rebuild_stops_the_writes(data: int, policy: str, begins: bool) -> None:
+    state = a_state(data=data, engine=Engine.GROUP, settings=Settings(durability_policy=policy))
+    reports = [a_report(m, state=state, seen=seen_in(a_group(m, ALL[:data]))) for m in ALL[:data]]
+    decided = rules.membership_rules.request_rebuild(state, a_view(state, reports=reports), "db2", by="ann")
+    assert isinstance(decided, c.BeginRebuild) == begins
+
+
 def test_the_last_secondary_stops_the_writes_before_its_planned_stop() -> None:
     two = a_group("db2", ("db1", "db2"))
     assert primaries_to_close(STATE, "db2", two) == ["db1"]
@@ -409,6 +428,37 @@ def test_the_member_of_a_second_group_is_fenced_leaves_and_is_rebuilt() -> None:
     (rebuild,) = db3.sees(outside(is_foreign=True, foreign_gtids=gtids("A:100")), 2.0)
     assert isinstance(rebuild, do.Rebuild)
     assert rebuild.foreign == db3.memory.report.errant == gtids("A:100")
+
+
+def test_a_bootstrap_from_before_the_adoption_or_upgrade_is_no_second_group() -> None:
+    record = observed(GroupRecord(), STATE, "db3", a_group("db3"), confirmed=True, origin_now=300)
+    assert [bootstrapped(record, "db3", origin).foreign for origin in (200, 400)] == [None, Foreign("db3", 400)]
+
+
+def test_harmless_transactions_of_a_second_group_do_not_hold_back_the_rebuild() -> None:
+    own = gtids("B:1")
+    seen = outside(is_foreign=True, foreign_gtids=own)
+    plan = rules.decide_local(STATE, "db3", seen, a_context())
+    assert amend(plan, STATE, seen, MySQLState.JOINING, a_context(), Findings(harmless=own, on_primary=own)) == plan
+
+
+def test_a_failover_never_takes_the_gtids_of_a_second_group_for_the_real_ones() -> None:
+    state, seen = a_change(Phase.FAILOVER, engine=Engine.GROUP), outside(is_foreign=True, foreign_gtids=gtids("A:100"))
+    for confirmed in (True, False):
+        context = a_context(confirmed=confirmed, stopped_epoch=state.epoch)
+        has_promised = rules.promised_epoch(state, "db3", seen, context) == state.epoch
+        assert has_promised == bool(rules.decide_local(state, "db3", seen, context).errant) == confirmed
+
+
+def test_the_member_with_most_writes_of_a_second_group_bootstraps_a_lost_group() -> None:
+    state, reports = a_change(Phase.FAILOVER, engine=Engine.GROUP), []
+    for name, last in zip(ALL, (100, 101, 105), strict=True):
+        own = gtids(f"A:1-{last}") - gtids("A:1-100")
+        seen = replace(outside(name, foreign_gtids=own), gtid_executed=gtids(f"A:1-{last}"))
+        reports.append(a_report(name, state=state, seen=seen, fenced=True, errant=f"A:101-{last}" if own else ""))
+    command = rules.decide(state, a_view(state, reports=reports)).command
+    assert isinstance(command, c.Promote)
+    assert command.target == "db3"
 
 
 def test_a_forced_membership_begins_with_too_few_members() -> None:
