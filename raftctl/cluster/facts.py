@@ -51,6 +51,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     incomplete: bool = False
     harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`); never in `errant`
     commits_wait_seconds: float = 0.0
+    keeps_failing: bool = False  # `error` is about an action that the controller has repeated in vain
 
     @property
     def disk_stalled(self) -> bool:
@@ -165,7 +166,8 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `connected`: the members whose controllers are connected to this controller.
     `quorum_contact_seconds`: time since the leader's last contact with a majority (leader only).
     `primary_held`: the GTIDs on the primary's disk, according to its last report to this member.
-    `executed_earlier`: what this member's mysqld had executed one to two seconds ago."""
+    `executed_earlier`: what this member's mysqld had executed one to two seconds ago.
+    `primary_long_ago`: what the primary had executed about 30 seconds ago, according to its reports to this member."""
 
     node: str
     version: str  # raftctl's version
@@ -182,3 +184,4 @@ class MemberFacts(msgspec.Struct, frozen=True):
     held_back: tuple[str, ...] = ()  # leader only: the reasons why its next steps must wait
     outlook: Outlook | None = None  # leader only
     executed_earlier: GTIDSet | None = None
+    primary_long_ago: GTIDSet = GTIDSet()

@@ -445,6 +445,7 @@ class Node:
             primary_held=seen.holds if seen else GTIDSet(),
             outlook=self.leader.outlook(),
             executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
+            primary_long_ago=self.leader.book.executed_long_ago(state.primary),
         )
 
     def _password(self, user: str, uid: str = "") -> Secret:

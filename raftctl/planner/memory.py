@@ -274,6 +274,7 @@ class Memory:
             incomplete=known.incomplete,
             saved=known.saved,
             commits_wait_seconds=self._commits.seconds,
+            keeps_failing=bool(self._backoff.trouble(plan.note)),
         )
 
     def _error(self, plan: LocalPlan) -> str:

@@ -4,13 +4,15 @@ Every controller stores the reports, so that it has a view of the cluster when i
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping
 
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.view import CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
+from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
 
 
 class _Kept(msgspec.Struct):
@@ -30,6 +32,7 @@ class ReportBook:
 
     def __init__(self, now: float) -> None:
         self._kept: dict[str, _Kept] = {}
+        self._executed: dict[str, deque[tuple[float, GTIDSet]]] = {}  # about one a second, the oldest first
         self._listening_since = self._attended = now
 
     def add(self, report: MemberReport, state: ClusterState, now: float) -> None:
@@ -44,10 +47,23 @@ class ReportBook:
         marked, marked_at, earlier = (kept.marked, kept.marked_at, kept.earlier) if kept else (report, now, None)
         if now - marked_at >= CAUGHT_UP_SECONDS:
             marked, marked_at, earlier = report, now, marked
+            self._note_executed(report, now)
         shut_out = self._shut_out_since(report, state, now)
         self._kept[report.member] = _Kept(
             report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out
         )
+
+    def _note_executed(self, report: MemberReport, now: float) -> None:
+        if report.observation is not None:
+            marks = self._executed.setdefault(report.member, deque())
+            marks.append((now, report.observation.gtid_executed))
+            while len(marks) > 1 and now - marks[1][0] >= BEHIND_SECONDS:
+                marks.popleft()
+
+    def executed_long_ago(self, member: str) -> GTIDSet:
+        """Return what the member had executed at least BEHIND_SECONDS before its last report."""
+        marks = self._executed.get(member)
+        return marks[0][1] if marks and marks[-1][0] - marks[0][0] >= BEHIND_SECONDS else GTIDSet()
 
     def _shut_out_since(self, report: MemberReport, state: ClusterState, now: float) -> float | None:
         """Return since when the member hears the primary's controller, but cannot connect to its working mysqld."""
@@ -113,6 +129,7 @@ class ReportBook:
                     shut_out_seconds=0.0 if kept.shut_out_since is None else kept.at - kept.shut_out_since,
                     first=kept.first,
                     earlier=kept.earlier,
+                    executed_long_ago=self.executed_long_ago(name),
                 )
                 for name, kept in self._kept.items()
             },

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal
@@ -13,6 +14,7 @@ UP_STATES = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.JOININ
 
 
 CAUGHT_UP_SECONDS = 1.0  # a replica has nearly caught up if it holds what the primary had this long ago
+BEHIND_SECONDS = 30.0  # waiting for a member with more lag counts as a stop of writes
 LAG_SECONDS_MAX = 5.0  # a replica with more lag should not take over: writes would wait until it has caught up
 
 
@@ -27,7 +29,8 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `shut_out_seconds`: how long the member has tried in vain to connect to a primary that works.
     `first`: the first report after the last change in `report.version`, `report.locked` or `report.source_acks`.
         It tells which transactions the member had at that moment.
-    `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet."""
+    `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet.
+    `executed_long_ago`: what its mysqld had executed at least BEHIND_SECONDS ago."""
 
     report: MemberReport
     age: float
@@ -37,6 +40,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     shut_out_seconds: float = 0.0
     first: MemberReport | None = None
     earlier: MemberReport | None = None
+    executed_long_ago: GTIDSet = GTIDSet()
 
 
 def proof(report: MemberReport) -> tuple[object, ...]:
