@@ -9,10 +9,12 @@ import msgspec
 from raftctl.cluster.commands import ChangeSettings
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.timers import times_of, with_times
+from raftctl.consensus.types import NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.operations import OperationResult, refused, rejected
+from raftctl.controller.coordination.operations import OUTCOME_UNKNOWN, OperationResult, refused, rejected
 from raftctl.planner.timers import begin_change, next_step, refuse_change
 from raftctl.planner.view import ClusterView
+from raftctl.raftnode.raft_node import ProposalLost
 
 
 class SettingsChanger:
@@ -41,9 +43,15 @@ class SettingsChanger:
                     return rejected(rejection)
             if retimes:
                 timers, why = begin_change(log.timers, wanted, stored_number=log.stored.settings_number, alone=alone)
-                outcome = await log.propose(timers.record(log.state, member=me, why=why, by=command.by))
+                try:
+                    outcome = await log.propose(timers.record(log.state, member=me, why=why, by=command.by))
+                except (NotLeader, ProposalLost, TimeoutError) as error:
+                    if alone:
+                        raise
+                    return _by_half(str(error) or "no majority of the controllers confirmed them in time")
                 if log.timers != timers:  # a record whose proposal had timed out came first
-                    return rejected(outcome.rejection or Rejection.STALE)
+                    stale = outcome.rejection or Rejection.STALE
+                    return rejected(stale) if alone else _by_half("another change of them came first")
             return OperationResult(applied=True, index=log.applied_index)
 
     async def advance(self, view: ClusterView) -> None:
@@ -56,3 +64,9 @@ class SettingsChanger:
             member = log.state.primary or log.state.previous_primary
             async with self._lock:
                 await log.propose(timers.record(log.state, member=member, why=why))
+
+
+def _by_half(why: str) -> OperationResult:
+    text = f"the other settings are changed, but the Raft timers may not be: {why}"
+    hint = "check `raftctl config show`, and repeat the command if the timers are still the old ones"
+    return OperationResult(applied=False, reason=OUTCOME_UNKNOWN, text=text, hint=hint)

@@ -13,9 +13,9 @@ from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Phase, Settings
 from raftctl.cluster.timers import times_of, with_times
-from raftctl.consensus.types import Entry, EntryKind
+from raftctl.consensus.types import Entry, EntryKind, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.operations import OperationResult
+from raftctl.controller.coordination.operations import OUTCOME_UNKNOWN, OperationResult
 from raftctl.controller.coordination.settings import SettingsChanger
 from raftctl.controller.watchdog.protocol import Renewal
 from raftctl.controller.watchdog.watchdog import Watch
@@ -82,6 +82,20 @@ def test_members_send_faster_at_once_and_wait_less_only_when_all_do() -> None:
     assert (times_of(log.state.settings), log.timers.pace) == ((1.0, 0.09), 0.3)
     log.advance(db3="silent", listening=5.0)
     assert times_of(log.state.settings) == (0.3, 0.09), "a lost member does not hold the change up"
+
+
+def test_a_change_that_is_applied_by_half_says_so() -> None:
+    class Deposed(Log):
+        async def propose(self, command: c.AnyCommand) -> Outcome:
+            if self.commands:
+                raise NotLeader
+            return self.append(command)
+
+    log = Deposed()
+    result = log.set(failover_cooldown=7.0, election_timeout=5.0)
+    assert (result.applied, result.reason, log.state.settings.failover_cooldown) == (False, OUTCOME_UNKNOWN, 7.0)
+    with pytest.raises(NotLeader):  # nothing was done
+        log.set(election_timeout=5.0)
 
 
 def waits_for_lease(log: Log, seconds: float) -> bool:
