@@ -18,7 +18,8 @@ from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 
 if TYPE_CHECKING:
     from raftctl.client.cluster import Cluster
-    from raftctl.cluster.state import ClusterState
+    from raftctl.cluster.facts import MemberFacts
+    from raftctl.cluster.state import ClusterState, Member
     from raftctl.cluster.status_model import ClusterStatus
 
 CHANGE_SECONDS = 60.0  # for the whole change, unless --timeout says otherwise
@@ -93,13 +94,14 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
 
 
 def _wait(cluster: Cluster, before: ClusterStatus, index: int, deadline: float) -> ClusterState | None:
-    """Wait until the failover or switchover has finished, and return the cluster state.
+    """Wait until the failover or switchover has failed or the new primary is writable, and return the cluster state.
 
     `index`: the Raft log entry that started it. Returns None if the `deadline` passes first."""
     from raftctl.client.api import CallError
     from raftctl.cluster.state import Phase
 
-    order = list(cluster.in_order(before).values())
+    members = cluster.in_order(before)
+    order = list(members.values())
     while (left := deadline - time.monotonic()) > 0:
         time.sleep(POLL_SECONDS)
         try:
@@ -107,9 +109,28 @@ def _wait(cluster: Cluster, before: ClusterStatus, index: int, deadline: float) 
         except CallError:  # this may be the failed primary: ask another member
             order.append(order.pop(0))
         else:
-            if facts.raft.applied_index >= index and facts.state.phase is Phase.STEADY:
-                return facts.state
+            state = facts.state
+            if facts.raft.applied_index < index or state.phase is not Phase.STEADY:
+                continue
+            if state.primary == before.primary or _is_writable(cluster, members.get(state.primary), facts, left):
+                return state
     return None
+
+
+def _is_writable(cluster: Cluster, primary: Member | None, told: MemberFacts, seconds: float) -> bool:
+    """Whether the primary that `told` names accepts writes. One that cannot apply its relay log stays read-only."""
+    from raftctl.client.api import CallError
+    from raftctl.cluster.facts import MySQLState
+
+    if primary is None:  # it was added after the change began
+        return True
+    if told.node != told.state.primary:
+        try:
+            told = cluster.ask(primary, min(seconds, 1.0))
+        except CallError:  # perhaps only this host cannot reach it
+            return told.state.primary in told.connected
+    mysql, seen = told.report.mysql, told.report.observation
+    return mysql is not None and mysql.state is MySQLState.PRIMARY and seen is not None and seen.writable
 
 
 def _why(cluster: Cluster, index: int) -> str:

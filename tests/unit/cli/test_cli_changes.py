@@ -15,7 +15,7 @@ import pytest
 
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
 from tests.support.fake_controllers import FakeCluster, Reply
-from tests.support.member_facts import healthy, leaderless, replace, with_state
+from tests.support.member_facts import cluster_state, healthy, leaderless, replace, with_state
 
 PLAN = ["stop writes on db1", "promote db2"]
 
@@ -29,11 +29,13 @@ def ready(orders: FakeCluster) -> FakeCluster:
     return orders
 
 
-def promotes(orders: FakeCluster, target: str, *, index: int = 60, looks_until_done: int = 2) -> Callable[[Any], Reply]:
+def promotes(
+    orders: FakeCluster, target: str, *, index: int = 60, looks_until_done: int = 2, writable: bool = True
+) -> Callable[[Any], Reply]:
     """Answer a POST. Then the members report a running change `looks_until_done` times, and `target` as primary."""
 
     def accept(_: Any) -> Reply:
-        for name, answer in healthy().items():
+        for name, answer in healthy(state=cluster_state(primary=target if writable else "db1")).items():
             looks = iter(range(looks_until_done))
 
             def report(_: Any, answer=answer, looks=looks) -> Reply:
@@ -198,6 +200,12 @@ def test_change_that_does_not_end_in_time(ready, raftctl):
     assert done.returncode == 1
     assert "has not finished after 2 s" in done.stderr
     assert "raftctl status --watch" in done.stderr
+
+
+@pytest.mark.parametrize("target", ["db2", "db3"])
+def test_a_new_primary_that_stays_read_only_is_no_success(ready, raftctl, target):
+    ready.everyone("POST /v1/failover", promotes(ready, target, looks_until_done=0, writable=False))
+    assert raftctl("failover", "--yes", "--timeout", "2s").returncode == 1
 
 
 def test_old_state_is_not_taken_for_the_result(ready, raftctl):
