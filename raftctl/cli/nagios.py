@@ -87,6 +87,7 @@ _CODES: dict[Topic, set[IssueCode]] = {
         IssueCode.TWO_WRITABLE,
         IssueCode.TWO_BRANCHES,
         IssueCode.CONNECTIONS_USED_UP,
+        IssueCode.ACTION_FAILING,
         IssueCode.DATA_DAMAGED,
     },
     Topic.REPLICATION: {

@@ -54,6 +54,7 @@ ADVICE: Final = {
     IssueCode.UNFIT: "",
     IssueCode.ROWS_MISSING: "",
     IssueCode.WRITES_UNPROTECTED: "remove the option and restart mysqld on {member}. Then rebuild the replicas",
+    IssueCode.ACTION_FAILING: f"remove the cause of the error; {_LOGS}",
     IssueCode.HELD_BACK: "if this lasts, remove the cause: the leader then continues by itself",
     IssueCode.CERTIFICATE_EXPIRES: "",
     IssueCode.MYSQLD_CERTIFICATE: "",

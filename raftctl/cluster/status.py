@@ -103,7 +103,7 @@ def build_status(
     found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
     outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
     issues = _two_branches(evidence) + found + tuple(fitness_issues(evidence.facts))
-    issues += outsider_issues(state, outsiders) + _held_back(evidence)
+    issues += outsider_issues(state, outsiders) + _failing_actions(evidence) + _held_back(evidence)
     outlook = _outlook(evidence, foresee, is_calm=not issues)
     issues += _single_points(outlook, issues)
     return ClusterStatus(
@@ -152,6 +152,16 @@ def _two_branches(evidence: Evidence) -> tuple[Issue, ...]:
         "Choose one side, and run `raftctl force-members NAME... --fence` with the names of its members"
     )
     return (Issue(IssueCode.TWO_BRANCHES, None, text),)
+
+
+def _failing_actions(evidence: Evidence) -> tuple[Issue, ...]:
+    """Report what the controller of a working primary tries in vain. In other states, another issue has the error."""
+    found = {name: evidence.mysql(name) for name in sorted(evidence.facts)}
+    return tuple(
+        Issue(IssueCode.ACTION_FAILING, name, f"the controller does not succeed: {mysql.error}")
+        for name, mysql in found.items()
+        if mysql is not None and mysql.state is MySQLState.PRIMARY and mysql.keeps_failing
+    )
 
 
 def _held_back(evidence: Evidence) -> tuple[Issue, ...]:

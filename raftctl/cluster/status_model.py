@@ -58,6 +58,7 @@ class IssueCode(enum.StrEnum):
     UNFIT = "unfit"
     ROWS_MISSING = "rows-missing"
     WRITES_UNPROTECTED = "writes-unprotected"
+    ACTION_FAILING = "action-failing"
     HELD_BACK = "held-back"
     CERTIFICATE_EXPIRES = "certificate-expires"
     MYSQLD_CERTIFICATE = "mysqld-certificate"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Final
 
 import msgspec
 
@@ -11,9 +10,7 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal, not_now
-from raftctl.planner.view import ClusterView, receives
-
-BEHIND_SECONDS: Final = 30.0  # waiting for a member with more lag counts as a stop of writes
+from raftctl.planner.view import BEHIND_SECONDS, ClusterView, receives
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -84,7 +81,7 @@ def acknowledges(state: ClusterState, report: MemberReport | None) -> bool:
         return False
     if seen.group is not None and seen.group.members:
         return report.mysql.state is MySQLState.REPLICA
-    return seen.semi_sync.replica_status or not state.source_acks
+    return not report.unfit and (seen.semi_sync.replica_status or not state.source_acks)
 
 
 def is_applying(report: MemberReport) -> bool:

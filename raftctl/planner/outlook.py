@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, Outlook
+from raftctl.cluster.group import members_needed
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, MemberRole
@@ -20,6 +20,7 @@ from raftctl.planner.view import ClusterView, Seen, receives
 replace = msgspec.structs.replace
 
 _NEVER: Final = float("inf")
+SETS_MAX: Final = 64  # each set takes some milliseconds, in the event loop of the leader
 
 
 def outlook(state: ClusterState, view: ClusterView) -> Outlook:
@@ -50,8 +51,13 @@ def outlook_of_answers(state: ClusterState, facts: Mapping[str, MemberFacts], vo
     for name, answer in facts.items():
         report = answer.report
         members[name] = Seen(report=report, age=0.0, receiving_age=0.0 if _follows(state, answer) else _NEVER)
-    if state.primary in members and (earlier := _primary_earlier(state, facts)) is not None:
-        members[state.primary] = replace(members[state.primary], earlier=earlier)
+    if state.primary in members:
+        long_ago = GTIDSet()
+        for answer in facts.values():
+            if answer.state.primary == state.primary:
+                long_ago |= answer.primary_long_ago
+        earlier = _primary_earlier(state, facts)
+        members[state.primary] = replace(members[state.primary], earlier=earlier, executed_long_ago=long_ago)
     return outlook(state, ClusterView(members, listening_seconds=_NEVER, version_seconds=_NEVER, voters=voters))
 
 
@@ -71,30 +77,38 @@ def _primary_earlier(state: ClusterState, facts: Mapping[str, MemberFacts]) -> M
 
 
 def _tolerated(state: ClusterState, view: ClusterView, *, at_least: int) -> int:
-    """Return the largest number such that writes survive the loss of any set of that many members."""
-    rules = rules_for(state.engine)
-    # Sets with the primary come first, because they are the most likely to stop writes.
-    names = sorted(state.members, key=lambda name: name != state.primary)
-    kinds = _kinds(state, view)
-    for size in range(at_least + 1, len(names) + 1):
-        sets = {tuple(sorted(kinds[name] for name in lost)): lost for lost in itertools.combinations(names, size)}
-        if not all(rules.explain_losses(state, view, lost).serving for lost in sets.values()):
-            return size - 1
+    """Return the largest number such that writes survive the loss of any set of that many members.
+
+    After SETS_MAX sets, return the number that is proven so far."""
+    rules, kinds, asked = rules_for(state.engine), _kinds(state, view), 0
+    for size in range(at_least + 1, len(state.members) + 1):
+        for lost in _sets(kinds, size):
+            asked += 1
+            if asked > SETS_MAX or not rules.explain_losses(state, view, lost).serving:
+                return size - 1
     return 0
 
 
-def _kinds(state: ClusterState, view: ClusterView) -> dict[str, str]:
-    """Give the same word to members that are interchangeable: the voting replicas, if all of them are well.
+def _sets(kinds: Sequence[Sequence[str]], size: int) -> Iterator[tuple[str, ...]]:
+    """Yield the sets of `size` members that take the first members of each kind."""
+    if size == 0:
+        yield ()
+    elif size <= sum(map(len, kinds)):
+        for taken in range(min(size, len(kinds[0])), -1, -1):
+            yield from ((*kinds[0][:taken], *rest) for rest in _sets(kinds[1:], size - taken))
 
-    Then one set stands for many. Asking about each set would block the leader of nine members for 0.2 s."""
-    successors = rules_for(state.engine).successors(state, view)
-    replicas = {m: view.up(state, m) for m in state.data_members if m != state.primary}
-    are_well = all(
-        report and m in successors and acknowledges(state, report) and not why_not_ready(report)
-        for m, report in replicas.items()
-    )
+
+def _kinds(state: ClusterState, view: ClusterView) -> list[list[str]]:
+    """Put interchangeable members together, so that one set stands for many.
+
+    These are the voting replicas that are well, and the other voters without a part in commits. The replicas are in
+    the order of succession: losing the first ones is the worst case. The primary is the first kind, because its loss
+    is the most likely to stop writes."""
     voters = view.voters or tuple(state.members)
-    return {m: "" if are_well and m in replicas and m in voters else m for m in state.members}
+    reports = {m: view.up(state, m) for m in rules_for(state.engine).successors(state, view) if m in voters}
+    well = [m for m, report in reports.items() if report and acknowledges(state, report) and not why_not_ready(report)]
+    votes = [m for m in state.members if m in voters and m not in state.data_members and view.report(state, m)]
+    return [[state.primary], well, votes, *([m] for m in state.members if m not in (state.primary, *well, *votes))]
 
 
 def _should_survive(state: ClusterState, view: ClusterView, name: str) -> bool:
@@ -103,6 +117,8 @@ def _should_survive(state: ClusterState, view: ClusterView, name: str) -> bool:
     data = state.lasting_data_members
     is_data = state.members[name].role is MemberRole.DATA
     if state.engine is Engine.GROUP:
+        if is_data and state.settings.durability_policy == "strict" and len(data) <= members_needed(state):
+            return False
         return not is_data or len(data) > 2 or (len(data) == 2 and voters > 2 and not state.xcom_addresses)
     if voters <= 2:
         return False
@@ -130,7 +146,7 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
         # If no other replica can acknowledge, each commit has waited for one of these members.
         others = len(primary.group.members) - 1 if primary.group else primary.semi_sync.clients
         alone = others <= len(following) and {*following, state.primary} == set(state.sync_set)
-        if alone or had is None or had.gtid_executed <= safe:
+        if alone or (had is not None and had.gtid_executed <= safe):
             return 0
     return (primary.gtid_executed - safe).count()
 
@@ -148,7 +164,7 @@ def _kept_on(state: ClusterState, view: ClusterView, name: str, *, is_successor:
     that replicates and still cannot take over."""
     report = view.report(state, name)
     seen = report.observation if report else None
-    if report is None or report.mysql is None or seen is None:
+    if report is None or report.mysql is None or seen is None or report.unfit:
         return GTIDSet()
     if is_successor:
         return seen.holds

@@ -10,14 +10,20 @@ import pytest
 from raftctl.cli.nagios import Level, Topic, judge
 from raftctl.cluster.advice import ADVICE, AWAY, FAILING, advice
 from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
-from raftctl.cluster.group_view import GroupState
+from raftctl.cluster.fitness import Fitness
+from raftctl.cluster.group_view import GroupMember, GroupState
 from raftctl.cluster.observation import ReceiverState
-from raftctl.cluster.state import Pause, Settings
+from raftctl.cluster.state import Engine, Pause, Settings
 from raftctl.cluster.status import Answer, build_status
 from raftctl.cluster.status_model import ClusterStatus, Health, IssueCode
+from raftctl.planner import outlook
+from raftctl.planner.reports import ReportBook
+from raftctl.planner.semi_sync import explain
 from tests.support.member_facts import (
+    UUIDS,
     cluster_state,
     cut_off,
+    facts,
     gtids,
     healthy,
     healthy_group,
@@ -148,6 +154,73 @@ def test_the_planner_is_not_loaded_if_the_leader_says_that_all_is_well():
     assert (tolerated(answers | {"db3": "timed out"}), asked) == (0, [1]), "the leader may not have noticed yet"
 
 
+def test_an_unfit_replica_counts_for_nothing_before_its_lockout():
+    answers = with_replica(healthy(), "db2", executed=40, receiver=ReceiverState.CONNECTING)
+    answers = with_replica(answers, "db3", receiver=ReceiverState.CONNECTING)
+    answers["db3"] = with_mysql(answers["db3"], answers["db3"].report.mysql, fitness=Fitness(unfit="has a filter"))
+    assert status(answers).at_risk.transactions == 60
+    answers = healthy() | {"db3": with_mysql(answers["db3"], replica_mysqld(name="db3"))}
+    assert set(single_points(status(answers))) == {"db1", "db2"}
+
+
+@pytest.mark.parametrize("name", ["db2", "db3"])
+def test_harmless_transactions_and_outsiders_cost_no_tolerance(name: str):
+    answers, own = healthy(), gtids(1, server=name)
+    answers[name] = observed(answers[name], facts={"harmless": own}, gtid_executed=gtids(100) | own)
+    answers["db1"] = with_mysql(answers["db1"], primary_mysqld(required_acks=2), has_outside_acks=True)
+    found = status(answers)
+    assert (found.failures_tolerated, found.at_risk.transactions) == (1, 0)
+
+
+@pytest.mark.parametrize("state", [cluster_state(policy="available"), cluster_state(data=FIVE)], ids=["3", "5"])
+def test_a_slow_replica_may_be_the_only_one_with_the_last_write(state: Any):
+    found = status(with_replica(healthy(state=state), "db3", executed=10, received=100, lag=3600.0))
+    assert (found.failures_tolerated, set(single_points(found))) == (0, {"db1"})
+
+
+@pytest.mark.parametrize("policy", ["strict", "available"])
+@pytest.mark.parametrize(("long_ago", "weak"), [(40, set()), (41, {"db1", "db2"})])
+def test_a_replica_that_is_behind_in_receiving(policy: str, long_ago: int, weak: set[str]):
+    answers = with_replica(healthy(state=cluster_state(policy=policy)), "db3", executed=40)
+    found = status(answers | {"db2": replace(answers["db2"], primary_long_ago=gtids(long_ago))})
+    assert (found.failures_tolerated, set(single_points(found))) == (0 if weak else 1, weak)
+
+
+def test_what_the_primary_had_long_ago():
+    book, answer, had = ReportBook(0.0), healthy()["db1"], {}
+    for second in range(100):
+        book.add(with_mysql(answer, primary_mysqld(executed=second)).report, answer.state, float(second))
+        had[second] = book.executed_long_ago("db1").count()
+    assert (had[29], had[40], had[99]) == (0, 10, 69)
+
+
+def test_a_primary_that_does_not_say_what_it_had_earlier():
+    answers = with_replica(with_replica(healthy(), "db2", executed=40), "db3", executed=45)
+    assert status(answers).at_risk.transactions == 0, "each commit has waited for one of the two"
+    answers = with_replica(answers, "db3", facts={"errant": gtids(1, server="db5")})
+    assert status(answers).at_risk.transactions == 60
+
+
+@pytest.mark.parametrize(("slow", "tolerated"), [(0, 6), (1, 5), (4, 2)])
+def test_a_large_cluster_takes_few_questions(monkeypatch: pytest.MonkeyPatch, slow: int, tolerated: int):
+    state = cluster_state(data=tuple(f"db{number}" for number in range(1, 14)), required_acks=6)
+    answers = {"db1": facts(name="db1", state=state, leader="db2", mysql=primary_mysqld(required_acks=6, clients=12))}
+    for number, name in enumerate(state.sync_set[1:]):
+        mysql = replica_mysqld(name="db2", executed=90, received=100, lag=45.0 * (number < slow))
+        answers[name] = facts(name=name, state=state, leader="db2", mysql=mysql)
+    asked, votes = [], explain.votes_without
+    monkeypatch.setattr(explain, "votes_without", lambda *given: asked.append(1) or votes(*given))
+    assert status(answers).failures_tolerated == tolerated
+    assert 0 < len(asked) <= len(answers) + outlook.SETS_MAX
+
+
+@pytest.mark.parametrize(("lasts", "codes"), [(False, []), (True, [IssueCode.ACTION_FAILING])])
+def test_an_action_that_keeps_failing_on_the_primary(lasts: bool, codes: list[IssueCode]):
+    answers = healthy()
+    answers["db1"] = observed(answers["db1"], facts={"error": "cannot lock an account", "keeps_failing": lasts})
+    assert [issue.code for issue in status(answers).issues] == codes
+
+
 # --- a group ------------------------------------------------------------------------------------------
 
 
@@ -178,6 +251,48 @@ def test_a_dead_member_that_the_group_still_lists():
     answers = healthy_group()
     answers["db3"] = observed(answers["db3"], facts={"state": MySQLState.DOWN})
     assert set(single_points(status(answers))) == {"db1", "db2"}
+
+
+def test_a_group_with_a_server_that_is_no_member():
+    answers = healthy_group()
+    stranger = GroupMember(UUIDS["db5"], "192.0.2.99:3306", GroupState.ONLINE, is_primary=False)
+    members = (*answers["db1"].report.observation.group.members, stranger)
+    found = status({name: observed(one, group={"members": members}) for name, one in answers.items()})
+    assert set(single_points(found)) == {"db1"}
+    assert stranger.address in single_points(found)["db1"]
+
+
+@pytest.mark.parametrize("silent_seconds", [None, 5.0, 60.0])
+def test_a_group_member_without_its_controller_never_counts(silent_seconds: float | None):
+    """The group lists it under an address that is not in the inventory."""
+    answers, book = healthy_group(), ReportBook(0.0)
+    state = answers["db1"].state
+    for name, answer in answers.items():
+        if name != "db3" or silent_seconds:
+            book.add(answer.report, state, 100.0 - (silent_seconds if name == "db3" else 0.0))
+    found = outlook.outlook(state, book.view(now=100.0, version_since=0.0, failover_since=0.0, hung_up={}))
+    assert (found.failures_tolerated, set(found.single_points)) == (0, {"db1", "db2"})
+    assert all("depend on db3" in cause for cause in found.single_points.values())
+
+
+@pytest.mark.parametrize(("policy", "tolerated"), [("strict", 0), ("available", 1)])
+def test_a_healthy_group_of_two(policy: str, tolerated: int):
+    state = cluster_state(data=("db1", "db2"), witnesses=("w1",), policy=policy, engine=Engine.GROUP, source_acks=0)
+    three, answers = healthy_group(), healthy(state=state)
+    group = {"members": three["db1"].report.observation.group.members[:2], "was_whole": True}
+    for name in state.data_members:
+        answers[name] = with_mysql(answers[name], observed(three[name], group=group).report.mysql)
+    found = status(answers)
+    assert (found.health, found.failures_tolerated) == (Health.OK, tolerated)
+
+
+@pytest.mark.parametrize(("policy", "weak"), [("strict", {"db1", "db2", "db3"}), ("available", set())])
+def test_three_members_are_left_of_a_group_of_five(policy: str, weak: set[str]):
+    state = cluster_state(data=FIVE, required_acks=2, policy=policy, engine=Engine.GROUP, source_acks=0)
+    answers = healthy(state=replace(state, sync_set=FIVE[:3], locked=FIVE[3:]))
+    for name, one in healthy_group().items():
+        answers[name] = with_mysql(answers[name], observed(one, group={"was_whole": True}).report.mysql)
+    assert set(single_points(status(answers))) == weak
 
 
 def test_the_mode_of_a_group():

@@ -8,12 +8,13 @@ from __future__ import annotations
 import asyncio
 import http
 import logging
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, PauseFailover, ResumeFailover
-from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
 from raftctl.cluster.request_bodies import (
     AddRequest,
     FailoverRequest,
@@ -26,6 +27,7 @@ from raftctl.cluster.request_bodies import (
     SettingsRequest,
     SwitchoverRequest,
 )
+from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status import Answer, build_status
 from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
@@ -33,6 +35,7 @@ from raftctl.controller.api.http_server import web
 from raftctl.controller.api.requests import is_dry_run, read_body, refuse_parameters, what_is_foreign
 from raftctl.controller.coordination import introductions
 from raftctl.controller.coordination.known_members import MemberList
+from raftctl.controller.coordination.leader import OUTLOOK_SECONDS
 from raftctl.controller.coordination.messages import PreStop
 from raftctl.controller.coordination.operations import (
     NO_QUORUM,
@@ -48,6 +51,7 @@ from raftctl.inventory.fields import parse_duration
 from raftctl.migrations.old_names import with_old_fields
 from raftctl.planner.engines import rules_for
 from raftctl.planner.outlook import outlook_of_answers
+from raftctl.planner.reports import news
 from raftctl.tls import Subject, peer_subject
 
 logger = logging.getLogger(__name__)
@@ -72,6 +76,7 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
 class Api:
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._foreseen: tuple[object, float, Outlook] | None = None
 
     def application(self) -> web.Application:
         app = web.Application(
@@ -161,9 +166,15 @@ class Api:
         peers = [name for name in members if name != node.name]
         found = await asyncio.gather(*(node.questions.facts_of(name, STATUS_SECONDS) for name in peers))
         answers: dict[str, Answer] = {**dict(zip(peers, found, strict=True)), node.name: node.facts()}
-        return _json(
-            build_status(members=members, answers=answers, foresee=outlook_of_answers, cluster=node.config.cluster)
-        )
+        return _json(build_status(members=members, answers=answers, foresee=self._foresee, cluster=node.config.cluster))
+
+    def _foresee(self, state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+        """Return the outlook. Use the last one again for a moment, unless a member has news."""
+        basis = state, voters, {name: news(one.report, state.settings.deaf_seconds) for name, one in facts.items()}
+        if self._foreseen is None or self._foreseen[0] != basis or time.monotonic() >= self._foreseen[1]:
+            found = outlook_of_answers(state, facts, voters)
+            self._foreseen = basis, time.monotonic() + OUTLOOK_SECONDS, found
+        return self._foreseen[2]
 
     async def history(self, _: web.Request) -> web.Response:
         return _json(self._node.state.history)

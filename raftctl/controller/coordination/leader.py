@@ -40,6 +40,7 @@ logger = logging.getLogger(__name__)
 ROUND_SECONDS_MAX: Final = 0.1  # longest pause between decisions; news and log entries end the pause at once
 CALM_SECONDS_MAX: Final = 0.5  # the longest pause in a healthy cluster
 OUTLOOK_SECONDS: Final = 0.25  # anybody may ask for metrics, so an answer is used again for this long
+OUTLOOK_RETRY_SECONDS: Final = 10.0  # after an error, so that it does not fill the log
 READ_SECONDS: Final = 2.0
 RESHAPE_SECONDS: Final = 5.0
 RECORD_BYTES_MAX: Final = 4000
@@ -76,7 +77,7 @@ class Leader:
         self._wake = log.watch()
         self.refusals: tuple[Refusal, ...] = ()
         self._settings = SettingsChanger(log)
-        self._outlook: tuple[ClusterState, float, Outlook] | None = None
+        self._outlook: tuple[ClusterState, float, Outlook | None] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
         self._readmissions = ReadmissionBackoff()
         log.listen(self._state_changed)
@@ -165,13 +166,17 @@ class Leader:
         return msgspec.structs.replace(view, lease_timeout=self._log.timers.lease_timeout)
 
     def outlook(self) -> Outlook | None:
-        """Return what the planner expects of the next faults, None if this node does not lead."""
+        """Return what the planner expects of the next faults, None if this node does not lead or cannot tell."""
         if not self.is_current:
             return None
         state = self._log.state
         if self._outlook is None or self._outlook[0] is not state or self._clock() >= self._outlook[1]:
-            found = outlook(state, self.view())
-            self._outlook = state, self._clock() + OUTLOOK_SECONDS, found
+            try:
+                found = outlook(state, self.view())
+            except Exception:  # the rest of /v1/member and /metrics must still be served
+                logger.exception("cannot work out how many failures the cluster can take")
+                found = None
+            self._outlook = state, self._clock() + (OUTLOOK_SECONDS if found else OUTLOOK_RETRY_SECONDS), found
         return self._outlook[2]
 
     async def run(self) -> None:

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
-from typing import Final
 
 import msgspec
 
 from raftctl.cluster.commands import BeginFailover
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.group import members_needed, needs_others
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.explanation import (
@@ -34,8 +34,6 @@ from raftctl.planner.view import ClusterView
 
 replace = msgspec.structs.replace
 
-NOTICE_SECONDS: Final = 10.0  # within this time, the group marks a member that it cannot reach
-
 
 def explain_loss(state: ClusterState, view: ClusterView, member: str, *, leader: str) -> Explanation | list[Refusal]:
     """Predict what happens if the host of `member` is lost. `leader` is the current Raft leader."""
@@ -56,29 +54,80 @@ def explain_losses(state: ClusterState, view: ClusterView, lost: tuple[str, ...]
     failing = {m: why for m in state.data_members if m not in lost and (why := _failing(state, view, m))}
     gone = {*lost, *failing}
     after = _without(state, view, gone)
-    working = next((group for group in group_views(state, after).values() if group.has_majority), None)
+    working = _working(state, after)
     if working is None:
-        return _blocked(state, view, after, lost, failing)
+        found = _blocked(state, view, after, lost, failing)
+        return found if found.serving else _in_doubt(state, view, lost, failing) or found
+    if _is_too_small(state, working):
+        return _in_doubt(state, view, lost, failing) or _held(state, view, lost, failing, left=len(_online(working)))
     reachable = [m for m in working.members if m.state is not GroupState.UNREACHABLE]
     rest = f"{len(reachable)} of {len(working.members)} members of the group are left"
     if state.primary not in gone:
         stays = f"{state.primary} stays primary: {rest}"
         return Explanation(lost[0], role_of(state, lost[0]), serving=True, outcome=(stays,))
-    elected = _elected(state, after, working)
-    outcome = (f"{rest}: they expel {state.primary} after about 7 s", f"they elect {elected or 'nobody'}")
+    first = min(_online(working), key=lambda member: _rank(state, after, member), default=None)
+    elected = name_of(state, after, first) if first else ""
+    expel = f"{rest}: they expel {state.primary} after about 7 s"
+    if first and not elected:
+        cause = f"the group may elect {first.address}, for which no controller reports"
+        return _stops(state, lost, cause, before=(expel,))
+    outcome = (expel, f"they elect {elected or 'nobody'}")
     return _taking_over(state, view, lost, elected, outcome)
 
 
 def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
-    """Return the members that could become the primary. They may need time to apply what they have received."""
-    return [one.name for one in _candidates(state, view) if one.eligible and not _failing(state, view, one.name)]
+    """Return the members that could become the primary, in the order in which the group would elect them.
+
+    They may need time to apply what they have received."""
+    able = [one.name for one in _candidates(state, view) if one.eligible and not _failing(state, view, one.name)]
+    group = _working(state, view)
+    ranks = {name_of(state, view, member): _rank(state, view, member) for member in (group.members if group else ())}
+    return sorted(able, key=lambda name: ranks.get(name, ()))
+
+
+def _working(state: ClusterState, view: ClusterView) -> GroupView | None:
+    return next((group for group in group_views(state, view).values() if group.has_majority), None)
+
+
+def _online(group: GroupView) -> list[GroupMember]:
+    return [member for member in group.members if member.state is GroupState.ONLINE]
+
+
+def _is_too_small(state: ClusterState, group: GroupView) -> bool:
+    """Whether the policy `strict` holds writes once the group has expelled its unreachable members."""
+    return needs_others(state, group) and len(_online(group)) < members_needed(state)
+
+
+def _stops(state: ClusterState, lost: tuple[str, ...], cause: str, *, before: tuple[str, ...] = ()) -> Explanation:
+    return Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(*before, cause), cause=cause)
+
+
+def _held(
+    state: ClusterState, view: ClusterView, lost: tuple[str, ...], failing: Mapping[str, str], *, left: int
+) -> Explanation:
+    unfit_ones = {one.name: one.text for one in _candidates(state, view) if one.text and one.name not in lost}
+    held = f"durability_policy is strict, so writes need {members_needed(state)} members online, not {left}"
+    return _stops(state, lost, "; ".join([held, *(unfit_ones | dict(failing)).values()]))
+
+
+def _in_doubt(
+    state: ClusterState, view: ClusterView, lost: tuple[str, ...], failing: Collection[str]
+) -> Explanation | None:
+    """Explain a loss that the group survives only with members whose controllers are silent, else return None."""
+    silent = [m for m in failing if view.report(state, m) is None]
+    hoped = _working(state, _without(state, view, {*lost, *failing} - set(silent))) if silent else None
+    if hoped is None or _is_too_small(state, hoped):
+        return None
+    names = ", ".join(silent)
+    cause = f"the group would depend on {names}, whose controller does not report"
+    return _stops(state, lost, f"{cause}. Writes go on only if mysqld still works there")
 
 
 def _failing(state: ClusterState, view: ClusterView, member: str) -> str | None:
-    """Return why the group cannot count on this member, although it may still list it. None if it can."""
-    seen, report = view.members.get(member), view.up(state, member)
-    if seen is not None and seen.age >= NOTICE_SECONDS:
-        return None  # if the group still reaches it, only its controller is lost
+    """Return why the group cannot count on this member, although it may still list it. None if it can.
+
+    A mysqld without its controller never counts: nobody knows its state, and load balancers would not find it."""
+    report = view.up(state, member)
     if report is None:
         return view.why_not_up(state, member).text
     group = report.observation.group if report.observation else None
@@ -112,6 +161,8 @@ def _blocked(
     decided = decide(state, after)
     if left >= needed and isinstance(decided.command, BeginFailover) and decided.command.target:
         target = decided.command.target
+        if needs_others(state, group_views(state, after)[target]):
+            return _held(state, view, lost, failing, left=1)
         alone = (waits, f"{target} goes on alone after about 7 s")
         if target == state.primary:
             return Explanation(member, role_of(state, member), serving=True, outcome=alone)
@@ -134,18 +185,20 @@ def _without(state: ClusterState, view: ClusterView, lost: Collection[str]) -> C
         seen = report.observation
         if report.mysql is None or seen is None or seen.group is None:
             return replace(report, version=state.version)
+        names = [name_of(state, view, m) for m in seen.group.members]
+        # An adopted group may list a silent member under another address. It may be any server without a name.
+        is_unlisted = any(m in state.sync_set and m not in names for m in lost)
         members = tuple(
-            replace(m, state=GroupState.UNREACHABLE) if name_of(state, view, m) in lost else m
-            for m in seen.group.members
+            replace(m, state=GroupState.UNREACHABLE) if name in lost or (is_unlisted and not name) else m
+            for m, name in zip(seen.group.members, names, strict=True)
         )
         seen = replace(seen, group=replace(seen.group, members=members))
         return replace(report, version=state.version, mysql=replace(report.mysql, observation=seen))
 
     later = float("inf")
     members = {
-        m: replace(seen, report=cut(seen.report), heard_seconds=later)
-        for m, seen in view.members.items()
-        if m not in lost
+        m: replace(seen, age=later) if m in lost else replace(seen, report=cut(seen.report), heard_seconds=later)
+        for m, seen in view.members.items()  # an old report still tells which server a lost member is
     }
     return replace(view, members=members, listening_seconds=later, version_seconds=later)
 
@@ -154,18 +207,14 @@ def _candidates(state: ClusterState, view: ClusterView) -> tuple[Candidate, ...]
     return tuple(candidate(m, unfit(state, view, m)) for m in state.data_members if m != state.primary)
 
 
-def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
-    """Return the member that MySQL elects: the oldest version, then the highest weight, then the lowest UUID.
+def _rank(state: ClusterState, view: ClusterView, member: GroupMember) -> tuple[object, ...]:
+    """Sort key of MySQL's election: the oldest version, then the highest weight, then the lowest UUID.
 
+    A server without a report has an unknown version, so it comes first.
     https://dev.mysql.com/doc/refman/8.4/en/group-replication-single-primary-mode.html"""
-
-    def rank(member: GroupMember) -> tuple[object, ...]:
-        name = name_of(state, view, member)
-        seen = view.members[name].report.observation if name in view.members else None
-        version = [int(number) for number in re.findall(r"\d+", seen.version)[:3]] if seen else []
-        settings = seen.group.settings if seen and seen.group else {}
-        weight = int(settings.get("member_weight", member_weight(state.members[name])))
-        return version, -weight, member.server_uuid
-
-    online = [m for m in group.members if m.state is GroupState.ONLINE]
-    return name_of(state, view, min(online, key=rank)) if online else ""
+    name = name_of(state, view, member)
+    seen = view.members[name].report.observation if name in view.members else None
+    version = [int(number) for number in re.findall(r"\d+", seen.version)[:3]] if seen else []
+    settings = seen.group.settings if seen and seen.group else {}
+    weight = int(settings.get("member_weight", member_weight(state.members[name]) if name in state.members else 0))
+    return version, -weight, member.server_uuid

@@ -4,7 +4,7 @@ This module pretends that the member is lost. It then calls the leader's real de
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -29,7 +29,7 @@ from raftctl.planner.explanation import (
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.failover import choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.sync_set import able_without
-from raftctl.planner.view import ClusterView, receives
+from raftctl.planner.view import BEHIND_SECONDS, ClusterView, receives
 
 replace = msgspec.structs.replace
 
@@ -108,8 +108,17 @@ def _without(state: ClusterState, view: ClusterView, lost: Collection[str]) -> C
 
 
 def _receiving(state: ClusterState, view: ClusterView) -> dict[str, MemberReport]:
-    reports = {m: view.up(state, m) for m in state.sync_set if m != state.primary}
+    """Return the replicas of the sync set that receive the primary's transactions, and keep up with that."""
+    reports = {m: view.up(state, m) for m in state.sync_set if m != state.primary and not _trails(state, view, m)}
     return {m: report for m, report in reports.items() if report and receives(state, report)}
+
+
+def _trails(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether a replica of the sync set receives, but still lacks what the primary had BEHIND_SECONDS ago."""
+    primary, report = view.members.get(state.primary), view.up(state, member)
+    if primary is None or report is None or member not in state.sync_set or not receives(state, report):
+        return False
+    return not (primary.executed_long_ago & primary.report.on_disk) <= report.on_disk
 
 
 def _levelled(state: ClusterState, view: ClusterView) -> ClusterView:
@@ -118,7 +127,7 @@ def _levelled(state: ClusterState, view: ClusterView) -> ClusterView:
     Under load, the one that was observed last has the most. That says nothing about the moment of a fault."""
     reports, everything = _receiving(state, view), GTIDSet()
     for report in reports.values():
-        everything |= report.on_disk - report.errant
+        everything |= report.on_disk - report.errant - report.harmless
     return _receive(view, reports, everything)
 
 
@@ -152,11 +161,15 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
         return found
     receiving = _receiving(state, view)
     others = [one for one in found.candidates if one.name not in lost]
-    if all(one.eligible and not _cannot_acknowledge(state, view, one.name) for one in others):
+    slow = {m for m, report in receiving.items() if why_not_ready(report)}
+    well = [one for one in others if one.eligible and one.name not in slow]
+    well = [one for one in well if not _cannot_acknowledge(state, view, one.name)]
+    if len(well) == len(others):
         return found  # it does not matter which one has the last write
+    # A slow member is passed over if each acknowledged write is also on a member that is neither slow nor lost.
+    has_stand_in = state.required_acks > len(slow | (receiving.keys() & lost))
     for one in others:
-        # A slow member is passed over: other members have each acknowledged write too, or it is needed as a replica.
-        if one.name not in receiving or (one.eligible and why_not_ready(receiving[one.name])):
+        if one.name not in receiving or one in well[1:] or (one.eligible and one.name in slow and has_stand_in):
             continue
         ahead = _receive(level, (one.name,), _LAST_WRITE)
         worst = _failover(state, ahead, lost, _without(state, ahead, gone))
@@ -235,7 +248,7 @@ def _first_write(
     hindered = {one.name: why for one in others if (why := _cannot_follow(state, view, chosen, one))}
     able = [one.name for one in others if one.name not in hindered]
     if len(able) < chosen.required_acks:
-        return _too_few(state, chosen.required_acks, able, hindered.values())
+        return _too_few(state, view, chosen.required_acks, able, hindered)
     if chosen.required_acks < state.required_acks:
         return True, f"durability is lowered: {chosen.required_acks} of {state.required_acks} replicas acknowledge"
     return True, f"its writes are acknowledged by {', '.join(able) or 'nobody'}; needed: {chosen.required_acks}"
@@ -263,7 +276,7 @@ def _others_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...], 
     able = [m for m in others if m not in hindered]
     serving, line = True, f"{state.primary} stays primary: writes do not wait for {member}. {votes}"
     if len(able) < needed:
-        serving, line = _too_few(state, needed, able, hindered.values())
+        serving, line = _too_few(state, view, needed, able, hindered)
     elif member in state.sync_set:
         line = f"{state.primary} stays primary: acknowledgements from {', '.join(able) or 'nobody'}, needed: {needed}"
     return Explanation(member, role_of(state, member), serving, outcome=(line,), cause="" if serving else line)
@@ -274,6 +287,8 @@ def _cannot_acknowledge(state: ClusterState, view: ClusterView, member: str) -> 
     report = view.up(state, member)
     if report is None:
         return view.why_not_up(state, member).text
+    if report.unfit:
+        return f"{member} is unfit: {report.unfit}"
     if member in state.locked:
         return f"{member} is locked out"
     if member not in state.sync_set:
@@ -285,12 +300,18 @@ def _cannot_acknowledge(state: ClusterState, view: ClusterView, member: str) -> 
     if not acknowledges(state, report) or member not in able_without(state, view, state.primary):
         hindrance = why_not_ready(report)
         return hindrance.text if hindrance else f"{member} does not acknowledge"
+    if _trails(state, view, member):
+        return f"{member} is more than {BEHIND_SECONDS:.0f} s behind in receiving from {state.primary}"
     return None
 
 
-def _too_few(state: ClusterState, needed: int, able: list[str], causes: Iterable[str]) -> tuple[bool, str]:
-    if state.settings.durability_policy == "available":
+def _too_few(
+    state: ClusterState, view: ClusterView, needed: int, able: list[str], hindered: Mapping[str, str]
+) -> tuple[bool, str]:
+    # A replica that receives stays in the sync set, however far behind it is. So commits wait for it.
+    if state.settings.durability_policy == "available" and not any(_trails(state, view, m) for m in hindered):
         rest = f"acknowledgements from {len(able) or 'none'} of the replicas"
         return True, f"writes wait some seconds, then continue with {rest}"
     have = f"only {', '.join(able)}" if able else "none"
-    return False, "; ".join([f"writes wait: each needs {needed} of the replicas, and {have} can acknowledge", *causes])
+    waits = f"writes wait: each needs {needed} of the replicas, and {have} can acknowledge"
+    return False, "; ".join([waits, *hindered.values()])
