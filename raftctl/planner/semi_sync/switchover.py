@@ -185,10 +185,12 @@ def advance_switchover(
         return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")
     if view.silent(state, target) or (view.report(state, target) and not view.up(state, target)):
         return AbortSwitchover(based_on=state.version, why=f"{target} was lost during the switchover")
+    report = view.report(state, target)
+    if report and report.unfit:
+        return AbortSwitchover(based_on=state.version, why=f"{target} is unfit: {report.unfit}")
     final = view.report(state, previous)
     if final is None or final.fenced_epoch != state.epoch:
         return _wait(state, view, Refusal(Reason.NOT_FENCED, f"{previous} is still finishing its writes", previous))
-    report = view.report(state, target)
     if report is None or not final.holds <= report.on_disk:
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)

@@ -13,9 +13,21 @@ from raftctl.planner import actions as do
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, infeasible
 from raftctl.planner.semi_sync.local import decide_local
+from raftctl.planner.semi_sync.switchover import advance_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import ADMITTED, FAILOVER, FOLLOWING, LOCKED, OUT, STEADY, STOPPED, ask, reasons
+from tests.support.leader_views import (
+    ADMITTED,
+    FAILOVER,
+    FOLLOWING,
+    LOCKED,
+    OUT,
+    STEADY,
+    STOPPED,
+    SWITCHOVER,
+    ask,
+    reasons,
+)
 from tests.support.planner_builders import (
     a_channel,
     a_context,
@@ -93,6 +105,15 @@ def test_a_switchover_refuses_it_and_a_running_channel() -> None:
     assert reasons(ask(view=a_view(STEADY, reports=[a_report("db1", state=STEADY, seen=fed)]))) == [
         Reason.NOT_SUPPORTED
     ]
+
+
+@pytest.mark.parametrize(("fitness", "command"), [(Fitness(), c.Promote), (UNFIT, c.AbortSwitchover)])
+def test_a_switchover_ends_if_its_target_becomes_unfit(fitness: Fitness, command: type) -> None:
+    reports = [
+        a_report("db1", state=SWITCHOVER, seen=a_replica(channel=None), fenced=True),
+        a_report("db2", state=SWITCHOVER, fitness=fitness),
+    ]
+    assert isinstance(advance_switchover(SWITCHOVER, a_view(SWITCHOVER, reports=reports)), command)
 
 
 def test_it_is_rebuilt_unasked_only_while_writes_wait_for_it() -> None:
