@@ -64,6 +64,7 @@ class FitnessWatch:
         self._tracker = FilterTracker()
         self._probe = ProbeResult(0)  # the last one that succeeded
         self._reading: _Reading | None = None
+        self._clone_session: int | None = None  # the probes' session in which the record was last compared with a CLONE
         self._violations: tuple[Violated, ...] = ()
         self._due = asyncio.Event()
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="fitness")
@@ -83,6 +84,8 @@ class FitnessWatch:
         """Whether a CLONE would make this member fit, and destroy nothing that only it has."""
         record, seen, reading = self._record, self._probe.observation, self._reading
         if seen is None or reading is None or record.wrote_filtered or seen.by_hand.channels:
+            return False
+        if self._clone_session != self._probe.session:  # mysqld may have restarted with a copy that needs no rebuild
             return False
         is_removed = bool(record.uncommon(record.applied_under)) and not record.uncommon(self._filters())
         return is_removed and not any(reading.other_engines.values())
@@ -114,7 +117,9 @@ class FitnessWatch:
     def _note_peers(self, state: ClusterState) -> None:
         if state.phase is Phase.UNINITIALIZED:
             return
-        known, others = self._record.peers, [name for name in state.data_members if name != self._context.me]
+        # A new member without the common filter must not make all replicas unfit before it can acknowledge.
+        others = [name for name in state.data_members if name not in (self._context.me, *state.joining)]
+        known = self._record.peers
         peers = {
             name: filters
             for name in others
@@ -217,6 +222,7 @@ class FitnessWatch:
             await wait_for(self._due, CHECK_SECONDS)
             self._due.clear()
             await self._save()
+            session = self._probe.session
             try:
                 reading = await loop.run_in_executor(self._thread, self._read)
             except (MySQLError, OSError) as error:
@@ -225,6 +231,8 @@ class FitnessWatch:
             state, before = self._context.log.state, self.fitness
             self._reading = reading
             self._note_clone(reading, state)
+            if reading.clone in ("", self._record.clone):
+                self._clone_session = session
             if reading.facts.variables["offline_mode"] == "OFF":  # a rebuild changes settings for its own needs
                 self._violations = self._evaluate(reading, state)
             self._judge(state)
@@ -290,7 +298,8 @@ class FitnessWatch:
 
         def server(name: str, facts: ServerFacts) -> Server:
             # The primary is the model from which the others must not differ.
-            variables = facts.variables | {"read_only": "OFF" if name == state.primary else "ON"}
+            is_model = name == (state.primary or state.previous_primary)
+            variables = facts.variables | {"read_only": "OFF" if is_model else "ON"}
             facts = replace(facts, variables=variables, gtid_executed=seen.gtid_executed)
             role: MemberRole = state.members[name].role
             profile = profile_for(state.engine)
