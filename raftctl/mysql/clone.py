@@ -71,10 +71,14 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
     except MySQLError as error:  # for example, MySQL refuses to stop the applier during a backup lock
         raise NotVerified(f"cannot stop replication: {error}") from None
     # offline_mode spares accounts like root. Their new sessions start read-only, until the restart that ends a CLONE.
-    conn.execute("SET GLOBAL transaction_read_only = ON", timeout=_STATEMENT_SECONDS)
-    with contextlib.suppress(NotVerified):
-        end_client_sessions(conn, timeout=_STATEMENT_SECONDS)
-    conn.execute("SET GLOBAL super_read_only = OFF", timeout=_STATEMENT_SECONDS)
+    try:
+        conn.execute("SET GLOBAL transaction_read_only = ON", timeout=_STATEMENT_SECONDS)
+        with contextlib.suppress(NotVerified):
+            end_client_sessions(conn, timeout=_STATEMENT_SECONDS)
+        conn.execute("SET GLOBAL super_read_only = OFF", timeout=_STATEMENT_SECONDS)
+    except MySQLError:
+        _reopen(conn)
+        raise
     try:
         conn.execute(
             "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s REQUIRE SSL",
@@ -86,13 +90,16 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
     except MySQLError as error:
         if error.code == _RESTART_FAILED:
             return AfterClone.MUST_BE_STARTED
-        if conn.is_open:
-            conn.execute(
-                "SET GLOBAL transaction_read_only = OFF, GLOBAL super_read_only = ON", timeout=_STATEMENT_SECONDS
-            )
-            conn.execute("SET GLOBAL offline_mode = OFF", timeout=_STATEMENT_SECONDS)
+        _reopen(conn)
         raise
     return AfterClone.RESTARTS
+
+
+def _reopen(conn: Connection) -> None:
+    """Undo the preparations for a CLONE that has failed. Without a connection, the next CLONE's restart does it."""
+    if conn.is_open:
+        conn.execute("SET GLOBAL transaction_read_only = OFF, GLOBAL super_read_only = ON", timeout=_STATEMENT_SECONDS)
+        conn.execute("SET GLOBAL offline_mode = OFF", timeout=_STATEMENT_SECONDS)
 
 
 def clone_progress(conn: Connection) -> CloneProgress | None:
