@@ -18,6 +18,7 @@ from raftctl.mysql.client import Connection
 from raftctl.mysql.server_facts import ServerFacts, filter_texts, split_rules
 
 IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
+LOSSY: Final = "replica_type_conversions = ALL_LOSSY"
 
 _FILTERS: Final = "SELECT JSON_ARRAYAGG(JSON_ARRAY(FILTER_NAME, FILTER_RULE)) FROM performance_schema"
 _BY_HAND: Final = f"""SELECT JSON_OBJECT(
@@ -54,7 +55,7 @@ def with_by_hand(conn: Connection, seen: MySQLObservation) -> MySQLObservation:
     if found["skipped"] not in (None, "", "OFF"):
         filters.add(f"replica_skip_errors = {found['skipped']}")
     if "ALL_LOSSY" in (found["conversions"] or "").split(","):
-        filters.add("replica_type_conversions = ALL_LOSSY")
+        filters.add(LOSSY)
     channels = (
         OtherChannel(name, join_address(host, port), runs=set(threads) != {"OFF"})
         for name, host, port, *threads in sorted(found["channels"] or ())

@@ -6,7 +6,8 @@ from typing import Final
 
 from raftctl.cluster.readers import outsiders
 from raftctl.cluster.state import Engine, MemberRole
-from raftctl.mysql.requirements.row import NOT_PROMOTABLE, REFUSE, WARN, Others, Section, Server
+from raftctl.mysql.requirements.row import NOT_PROMOTABLE, REFUSE, WARN, Others, Section, Seen, Server
+from raftctl.mysql.running_facts import LOSSY
 from raftctl.mysql.server_facts import REPLICATION_FILTERS, filter_texts
 
 ROWS: Final = Section("Replication")
@@ -83,10 +84,12 @@ def _filters(server: Server) -> set[str]:
     replicate = server.facts.replication_filters
     if replicate is None:
         replicate = tuple((option, rule) for option, rule in server.options.items() if option in REPLICATION_FILTERS)
-    return filter_texts((*replicate, *(server.facts.binlog_filters or ())))
+    filters = filter_texts((*replicate, *(server.facts.binlog_filters or ())))
+    is_lossy = "ALL_LOSSY" in server.value("replica_type_conversions").split(",")
+    return filters | {LOSSY} if is_lossy and server.profile.engine is Engine.SEMI_SYNC else filters
 
 
-def _own_filters(server: Server, others: Others) -> set[str]:
+def own_filters(server: Server, others: Others) -> set[str]:
     """Return the filters that make this server's data differ from those of another data member."""
     if server.profile.engine is Engine.GROUP:
         return _filters(server)  # MySQL allows none in a group
@@ -104,14 +107,21 @@ def _own_filters(server: Server, others: Others) -> set[str]:
     NOT_PROMOTABLE,
     "data",
     compares=True,
-    violated_if="a `replicate_*` or `binlog_*_db` filter is missing on another data member. With `engine: group`, any "
-    "filter counts. Ignoring `sys`, `information_schema` or `performance_schema` does not",
+    violated_if="a `replicate_*` or `binlog_*_db` filter, or with semi-sync `ALL_LOSSY`, is missing on another data "
+    "member. Or a new data member lacks one that all others have. With `engine: group`, any filter counts. Ignoring "
+    "`sys`, `information_schema` or `performance_schema` does not",
     why="members can have the same GTIDs but other rows, so a failover would lose acknowledged writes",
     fix="remove the filter and restart mysqld. If it has dropped rows, rebuild the members that lack them",
 )
-def _unequal_filters(server: Server, others: Others) -> str | None:
-    own = _own_filters(server, others)
-    return f"it filters with {', '.join(sorted(own))}" if own else None
+def _unequal_filters(server: Server, others: Others) -> str | Seen | None:
+    if own := own_filters(server, others):
+        return f"it filters with {', '.join(sorted(own))}"
+    members = [other for other in others.servers if other.is_set_up and other.role is MemberRole.DATA]
+    if server.is_set_up or server.role is not MemberRole.DATA or len(members) < 2:
+        return None
+    lacking = ", ".join(sorted(set.intersection(*(own_filters(member, Others([server])) for member in members))))
+    fix = "set the same filter here, or first remove it from the members: see docs/by-hand.md"
+    return Seen(f"it lacks {lacking}, so all replicas that have it would become unfit", fix) if lacking else None
 
 
 @ROWS.row(
@@ -125,7 +135,7 @@ def _unequal_filters(server: Server, others: Others) -> str | None:
     fix="remove the filter on all members, unless these data may be lost",
 )
 def _common_filters(server: Server, others: Others) -> str | None:
-    common = _filters(server) - _own_filters(server, others)
+    common = _filters(server) - own_filters(server, others)
     return f"all data members filter with {', '.join(sorted(common))}" if common else None
 
 

@@ -273,10 +273,16 @@ def test_an_adopted_primary_passes_before_its_restart() -> None:
 
 @pytest.mark.parametrize(("role", "severity"), [(MemberRole.DATA, Severity.FAIL), (MemberRole.ASYNC, Severity.WARN)])
 def test_a_member_that_cannot_be_promoted(role: MemberRole, severity: Severity) -> None:
-    cluster = msgspec.structs.replace(CLUSTER, hosts=(msgspec.structs.replace(CLUSTER.hosts[1], role=role),))
-    delayed = a_mysql_facts(2, channels=(ReplicationChannel("", "h", 1, delay_seconds=60),))
-    found = check_cluster(cluster, {"db2": HostFacts(name="db2", mysql=delayed)}, SECRETS)
-    assert results(found) == {"delayed-replica": severity}
+    hosts = (CLUSTER.hosts[0], msgspec.structs.replace(CLUSTER.hosts[1], role=role), CLUSTER.hosts[2])
+    delayed = (ReplicationChannel("", "h", 1, delay_seconds=60),)
+    db2 = a_mysql_facts(2, channels=delayed, replication_filters=(("replicate_do_db", "app"),))
+    facts = {
+        name: HostFacts(name=name, mysql=mysql)
+        for name, mysql in {"db1": a_mysql_facts(1), "db2": db2, "w1": None}.items()
+    }
+    found = check_cluster(msgspec.structs.replace(CLUSTER, hosts=hosts), facts, SECRETS)
+    delay = {"delayed-replica": severity} if role is MemberRole.DATA else {}  # an async member keeps its delay
+    assert results(found) == {"own-filters": severity} | delay
 
 
 def test_a_difference_does_not_keep_bootstrap_from_upgrading_a_running_cluster() -> None:
