@@ -18,6 +18,7 @@ from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
+from raftctl.bootstrap.checks.upgrade_checks import check_upgrade
 from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
@@ -139,6 +140,7 @@ class _Bootstrap:
         self._credentials, self._new_files = own_files.prepare(cluster.credentials, cluster.name, now=self._now)
         self._known: Mapping[str, Member] = {}
         self._settings: Settings | None = None  # the running cluster's settings; None for a new cluster
+        self._ignores_filters = False  # a controller of a release that knows no unfit members still runs
         self._is_blocked = False  # a dry run cannot ask the controllers, because their certificates have expired
         self._report = BootstrapReport(cluster=cluster.name, dry_run=dry_run)
 
@@ -160,6 +162,8 @@ class _Bootstrap:
             servers, findings = plan_servers(
                 self._cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True
             )
+            if state is not None and self._ignores_filters:
+                findings += check_upgrade(self._cluster, facts, state)
         if failures(findings):
             raise PreflightError(findings)
         self._report.warnings += [finding for finding in findings if finding.severity is Severity.WARN]
@@ -299,6 +303,7 @@ class _Bootstrap:
         for name, found in facts.items():
             if isinstance(answer := answers.get(name), MemberFacts) and answer.version != __version__:
                 found.restart_pending = True
+                self._ignores_filters |= found.mysql is not None and answer.report.fitness.shared is None
                 self._note([f"{name}: raftctl {answer.version} -> {__version__}"])
         self._known = state.members if state else configured
         check_members(self._cluster, self._known)
