@@ -439,8 +439,8 @@ def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
             model = model.with_server(me, closed=True, held=True)
         case do.EnableWrites():
             model = model.with_server(me, held=False)
-        case do.BecomePrimary():
-            if not has_majority(model, me):
+        case do.BecomePrimary():  # MySQL refuses it while a member is unreachable, and otherwise waits for each one
+            if not has_majority(model, me) or not all(connects(model, me, i) for i in members_of(own.view)):
                 return model
             for i in companions(model, me):
                 model = model.with_server(i, primary=me)

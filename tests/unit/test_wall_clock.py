@@ -16,6 +16,7 @@ DECIDING = ("consensus", "cluster", "planner", "raftnode", "controller", "mysql"
 ALLOWED = {
     "controller/coordination/cluster_log.py": "stamps history entries, which people read and nothing decides by",
     "controller/process/tasks.py": "lets controllers wake up together; a wrong clock only moves these moments",
+    "controller/mysqld/scheduled_events.py": "MySQL runs events by the wall clock; no change of primary depends on it",
     "controller/certificates.py": "certificates expire by the wall clock; it only warns",
 }
 WALL_CLOCK = {("time", "time"), ("time", "time_ns"), ("datetime", "now"), ("datetime", "utcnow"), ("date", "today")}

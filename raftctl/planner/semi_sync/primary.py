@@ -59,6 +59,11 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     # and the rebuild would erase its copy.
     if context.commits_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
         return LocalPlan((Fence("too few replicas are allowed to acknowledge the waiting commits"),))
+    if seen.read_only and context.commits_stalled and seen.semi_sync.wait_sessions:
+        # An administrator wrote during an account change. This commit blocks the changes that let replicas in.
+        if seen.semi_sync.clients < state.source_acks:
+            return LocalPlan((Fence("a commit on the read-only primary waits for replicas that cannot connect"),))
+        return LocalPlan((FlushPendingAcks(),), note="releases a waiting commit")
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
     kept = check_accounts(state, context) + keep_next_start(seen) if seen.writable else ()
     opening = _opening(state, seen, context) + _flush_acks(state, seen, context)

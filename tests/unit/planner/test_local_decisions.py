@@ -699,6 +699,20 @@ CASES = {
         (do.DisconnectReaders((9,)),),
         a_context(outside_acks=1, source_acks=2, outsiders_in_the_way=(9,)),
     ),
+    "a commit that waits on a primary before it opens is released": Case(
+        STEADY,
+        "db1",
+        a_source(read_only=True, waiting=1),
+        (do.FlushPendingAcks(),),
+        a_context(commits_stalled=True, locked=None),
+    ),
+    "a commit that keeps the replicas of a closed primary out is ended": Case(
+        STEADY,
+        "db1",
+        a_source(read_only=True, waiting=1, clients=0),
+        (FENCE("a commit on the read-only primary waits for replicas that cannot connect"),),
+        a_context(commits_stalled=True, locked=None),
+    ),
     "nothing is done before the bootstrap": Case(ClusterState(), "db1", a_source(), ()),
 }
 
