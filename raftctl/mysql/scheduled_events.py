@@ -13,6 +13,7 @@ from raftctl.mysql.binlog_search import newest_first
 from raftctl.mysql.client import Connection
 from raftctl.mysql.session_settings import COLLATION
 from raftctl.mysql.statements import Statement
+from raftctl.mysql.write_gate import WriteGate
 
 _STATUSES: Final = {"ENABLED": EventStatus.ENABLED, "DISABLED": EventStatus.DISABLED}
 _SERVER: Final = """
@@ -83,13 +84,18 @@ def schemas_ignore_case(conn: Connection) -> bool:
     return bool(conn.scalar("SELECT @@GLOBAL.lower_case_table_names"))
 
 
-def set_status(conn: Connection, event: ScheduledEvent, status: EventStatus) -> None:
-    """Set the event's status on a primary. The statement is replicated, which disables the event on all replicas.
+def set_status(
+    conn: Connection, event: ScheduledEvent, status: EventStatus, gate: WriteGate | Connection | None = None
+) -> None:
+    """Set the event's status. On a replica, `gate` runs the statement in the session `conn`.
 
+    If the session logs it, it disables the event on all replicas, and stops the applier of those that lack the event.
     ALTER EVENT keeps the schedule, time zone and sql_mode. But it takes the definer and the character sets from the
     session, so these are given as they are."""
     user, _, host = event.definer.rpartition("@")
-    clause = {EventStatus.ENABLED: "ENABLE", EventStatus.DISABLED: "DISABLE"}[status]
+    clause = "ENABLE" if status is EventStatus.ENABLED else "DISABLE"
+    if status is EventStatus.REPLICA_SIDE:
+        clause += " ON REPLICA" if conn.scalar("SELECT 0 /*!80200 + 1 */") else " ON SLAVE"
     sql = f"ALTER DEFINER = {_quoted(user)}@{_quoted(host)} EVENT {'.'.join(map(_quoted, event.name))} {clause}"
     converted = f"CONVERT(%s USING {_quoted(event.charset)})"
     (row,) = conn.query(f"SELECT HEX({converted}) AS code, CONVERT({converted} USING utf8mb4) AS back", (sql, sql))
@@ -98,14 +104,28 @@ def set_status(conn: Connection, event: ScheduledEvent, status: EventStatus) -> 
     conn.execute("SET SESSION lock_wait_timeout = %s", (max(int(conn.timeout) - 1, 1),))
     conn.execute("SET SESSION character_set_client = %s, collation_connection = %s", (event.charset, event.collation))
     try:
-        conn.execute(cast("str", bytes.fromhex(row["code"])))  # PyMySQL sends bytes as they are
+        (gate or conn).execute(cast("str", bytes.fromhex(row["code"])))  # PyMySQL sends bytes as they are
     finally:
         if conn.is_open:
             conn.execute("SET SESSION character_set_client = utf8mb4, collation_connection = %s", (COLLATION,))
 
 
+@contextlib.contextmanager
+def unlogged(conn: Connection) -> Iterator[None]:
+    conn.execute("SET SESSION sql_log_bin = 0")
+    try:
+        yield
+    finally:
+        if conn.is_open:
+            conn.execute("SET SESSION sql_log_bin = 1")
+
+
 def _quoted(name: str) -> str:
     return "`" + name.replace("`", "``") + "`"
+
+
+def read_scheduler(conn: Connection) -> str:
+    return str(conn.scalar("SELECT @@GLOBAL.event_scheduler"))
 
 
 def set_scheduler(conn: Connection, *, on: bool) -> None:

@@ -40,6 +40,24 @@ def statuses(
     return found | {name: listed[old] for old, name in traced.items() if old in listed}
 
 
+def lacking(known: EventList, names: Iterable[EventName], later: Iterable[EventChange]) -> list[EventName]:
+    """Return the enabled events of `known` that are not among `names`, although nobody dropped or renamed them.
+
+    Reads `later` only as far as necessary."""
+
+    def key(name: EventName) -> EventName:
+        return name[0].lower(), name[1].lower()
+
+    here = set(map(key, names))
+    gone = [name for name, status in known.events if status is EventStatus.ENABLED and key(name) not in here]
+    for change in later if gone else ():
+        if freed := change.name if change.drops else change.renamed_from:
+            gone = [name for name in gone if key(freed) not in (key(name), (name[0].lower(), ""))]
+        if not gone:
+            break
+    return gone
+
+
 def may_have_run(due: float | None, *, now: float, unchanged: bool, primary_ended: float | None) -> bool:
     """Whether the previous primary may have run a one-time event, which must not run twice. Times are Unix times.
 

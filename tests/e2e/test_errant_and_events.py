@@ -140,10 +140,20 @@ def test_a_switchover_keeps_what_the_dba_disabled(stage: Stage) -> None:
     old = stage.healthy_primary()
     target = replicas(stage, old)[-1]
     warnings = kinds(stage).count(Event.EVENTS_NOT_ENABLED)
+    yearly, bystander = (
+        "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'yearly'",
+        replicas(stage, old)[0],
+    )
+    run(stage, old, "CREATE EVENT jobs.yearly ON SCHEDULE EVERY 1 YEAR DO SELECT 1")
+    wait_until(lambda: column(stage, bystander, yearly), what="the event")
+    with root(stage.sandbox, bystander) as conn, unlogged_and_writable(conn):
+        conn.execute("DROP EVENT jobs.yearly")  # as if it had been seeded by mysqldump
     run(stage, old, "ALTER EVENT jobs.early DISABLE")
     run(stage, target, "FLUSH ERROR LOGS")
     stage.make_primary(target)
-    wait_repaired(stage, own(stage, target))
+    stage.wait(lambda _: column(stage, target, yearly) == {"ENABLED"}, "the event is enabled", SECONDS)
+    run(stage, target, "DROP EVENT IF EXISTS jobs.yearly")
+    wait_repaired(stage, stage.executed(target))
     wait_for_events(stage, "late")
     assert kinds(stage).count(Event.EVENTS_NOT_ENABLED) == warnings, stage.story()
 

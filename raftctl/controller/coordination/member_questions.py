@@ -11,7 +11,7 @@ from typing import Final
 
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventList, EventName
+from raftctl.cluster.scheduled_events import EventList
 from raftctl.controller.coordination.calls import Calls
 from raftctl.controller.coordination.messages import (
     AskMember,
@@ -37,7 +37,7 @@ class MemberQuestions:
     holdings: Callable[[str, bool], Awaitable[GTIDSet]]
     fence: Callable[[int], Awaitable[tuple[str, bool]]]
     facts: Callable[[], MemberFacts]
-    events: Callable[[tuple[EventName, ...]], EventList | None] = lambda _enabled: None
+    events: Callable[[], EventList | None] = lambda: None
 
     def __post_init__(self) -> None:
         self._calls = Calls[MemberAnswer](self.send)
@@ -61,9 +61,9 @@ class MemberQuestions:
         answer = await self._ask(member, Facts(), timeout)
         return answer.facts or "it does not answer the controller that was asked"
 
-    async def events_of(self, primary: str, enabled: tuple[EventName, ...]) -> EventList | None:
+    async def events_of(self, primary: str) -> EventList | None:
         """Return the primary's scheduled events, None if it does not tell them. See `Facts`."""
-        return (await self._ask(primary, Facts(enabled_events=enabled))).events
+        return (await self._ask(primary, Facts(events=True))).events
 
     async def _ask(self, member: str, question: MemberQuestion, timeout: float = ANSWER_SECONDS) -> MemberAnswer:
         answer = None
@@ -83,7 +83,7 @@ class MemberQuestions:
             case FenceLost(epoch):
                 text, done = await self.fence(epoch)
                 return MemberAnswer(ask.request_id, done=done, text=text)
-            case Facts(enabled_events):
-                if enabled_events is not None:
-                    return MemberAnswer(ask.request_id, done=True, events=self.events(enabled_events))
+            case Facts(events):
+                if events:
+                    return MemberAnswer(ask.request_id, done=True, events=self.events())
                 return MemberAnswer(ask.request_id, done=True, facts=self.facts())

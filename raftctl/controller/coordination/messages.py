@@ -8,7 +8,7 @@ from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.commands import Record
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventList, EventName
+from raftctl.cluster.scheduled_events import EventList
 from raftctl.cluster.state import Member, ServerCertificate
 from raftctl.controller.coordination.operations import OperationResult
 
@@ -96,10 +96,9 @@ class FenceLost(msgspec.Struct, frozen=True, tag="fence-lost"):
 class Facts(msgspec.Struct, frozen=True, tag="facts"):
     """Ask a member for its state. The answer is the same as for `GET /v1/member`.
 
-    With `enabled_events`, a replica asks the primary for its scheduled events instead, and names those that are enabled
-    on the replica. The primary only repeats their status as it is. Release 1.0.0 ignores this field."""
+    With `events`, a replica asks the primary for its scheduled events instead. Release 1.0.0 ignores that field."""
 
-    enabled_events: tuple[EventName, ...] | None = None
+    events: bool = False
 
 
 MemberQuestion = Holdings | FenceLost | Facts

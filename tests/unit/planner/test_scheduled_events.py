@@ -6,7 +6,7 @@ import pytest
 
 from raftctl.cluster.scheduled_events import EventList, EventStatus
 from raftctl.mysql.scheduled_events import parse_change
-from raftctl.planner.scheduled_events import may_have_run, statuses
+from raftctl.planner.scheduled_events import lacking, may_have_run, statuses
 
 ON, OFF = EventStatus.ENABLED, EventStatus.DISABLED
 CREATE = "CREATE DEFINER=`a`@`%` EVENT IF NOT EXISTS e ON SCHEDULE EVERY 1 DAY DO DO 1"
@@ -45,3 +45,18 @@ def test_the_status(statements: tuple[str, ...], status: EventStatus | None) -> 
 )
 def test_a_one_time_event_never_runs_twice(due: float | None, unchanged: bool, ended: float | None, may: bool) -> None:
     assert may_have_run(due, now=100.0, unchanged=unchanged, primary_ended=ended) == may
+
+
+@pytest.mark.parametrize(
+    ("statement", "is_lacking"),
+    [
+        ("DROP EVENT other", True),
+        ("DROP EVENT e", False),
+        ("DROP DATABASE app", False),
+        ("ALTER EVENT e RENAME TO f", False),
+    ],
+)
+def test_an_enabled_event_that_the_new_primary_lacks(statement: str, is_lacking: bool) -> None:
+    known = EventList(events=((("app", "e"), ON), (("app", "here"), ON), (("app", "off"), OFF)))
+    later = filter(None, [parse_change(f"use `app`; {statement}")])
+    assert lacking(known, [("app", "here")], later) == ([("app", "e")] if is_lacking else [])
