@@ -99,7 +99,7 @@ def _are_all(statement: Statement, engine: str, engine_of: EngineOf) -> bool:
     return statement.has_ended and all(table is not None and engine_of(table) == engine for table in tables)
 
 
-def commit_empty(conn: Connection, gtids: GTIDSet, *, seconds: float) -> bool:
+def commit_empty(conn: Connection, gtids: GTIDSet, *, seconds: float, commit_timeout: float | None = None) -> bool:
     """Commit an empty transaction under each GTID, in order. Return False if `seconds` were not enough for all.
 
     MySQL skips a GTID that it has. On a primary, each commit waits for acknowledgements like any other.
@@ -111,5 +111,5 @@ def commit_empty(conn: Connection, gtids: GTIDSet, *, seconds: float) -> bool:
                 return False
             conn.execute("SET SESSION gtid_next = %s", (str(GTIDSet([Interval(uuid, tag, number, number)])),))
             conn.execute("BEGIN")
-            conn.execute("COMMIT")
+            conn.execute("COMMIT", timeout=commit_timeout)
     return True

@@ -8,8 +8,10 @@ and no other server can ever give it to a write."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from functools import reduce
+from typing import Final
 
 import msgspec
 
@@ -21,6 +23,7 @@ from raftctl.planner.actions import AskPrimary, CommitEmpty, JoinGroup, StartRec
 from raftctl.planner.plans import LocalContext, LocalPlan
 
 Reports = Mapping[str, MemberReport]  # the latest of each other member
+_SKIPS_SAFELY_SINCE: Final = (8, 0, 33)
 
 
 class Findings(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,6 +49,10 @@ def claimable(state: ClusterState, me: str, seen: MySQLObservation, gtids: GTIDS
 
     Another member's UUID is allowed for what that member itself has proven harmless."""
     gtids &= seen.gtid_executed
+    if seen.group is not None:  # a second group's transactions collide with real ones
+        if seen.group.is_foreign and seen.group.foreign_gtids is None:
+            return GTIDSet()
+        gtids -= seen.group.foreign_gtids or GTIDSet()
     own = gtids.restrict(seen.server_uuid)
     if own == gtids:
         return own
@@ -101,6 +108,16 @@ def dispensable(state: ClusterState, reports: Iterable[MemberReport]) -> GTIDSet
     return _union(report.harmless for report in reports) - _unproven(reports) - state.required_gtids
 
 
+def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, reports: Reports) -> GTIDSet:
+    """Return the unrepaired ones of `harmless` while a member may run release 1.0.0, else nothing.
+
+    That release does not know `harmless`. Unless they are reported as errant, it wants a new primary to have them."""
+    others = [reports.get(name) for name in state.members if name != me]
+    if not harmless or me == state.primary or all(report and report.timers is not None for report in others):
+        return GTIDSet()
+    return harmless - state.required_gtids - _union(report.on_disk for report in others if report)
+
+
 def amend(
     plan: LocalPlan,
     state: ClusterState,
@@ -115,7 +132,8 @@ def amend(
     if plan.errant:
         return _instead_of_rebuild(plan, state, found) or plan
     lacking = found.missing - seen.holds
-    if not lacking or not context.confirmed or lacking & seen.gtid_owned:  # owned: an earlier commit still waits
+    taken = seen.gtid_owned | seen.gtid_reserved  # an earlier commit still waits, or a DBA has set gtid_next
+    if not lacking or not context.confirmed or lacking & taken:
         return plan
     if any(isinstance(action, StartReceiver | JoinGroup) for action in plan.actions):
         return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking), *plan.actions))
@@ -123,9 +141,18 @@ def amend(
     is_open = role is MySQLState.PRIMARY and state.phase is Phase.STEADY and seen.writable and not context.just_opened
     # A group that is too small waits for a member, which cannot join before this commit.
     is_held = context.writes_held and state.phase is Phase.STEADY and seen.group is not None and seen.group.has_majority
-    if ((is_open and is_acknowledged) or is_held) and not plan.actions:
+    if ((is_open and is_acknowledged and not _takes_skip_for_ack(seen)) or is_held) and not plan.actions:
         return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking, as_primary=True),))
     return plan
+
+
+def _takes_skip_for_ack(seen: MySQLObservation) -> bool:
+    """Whether an empty transaction on this primary could release a client's commit that no replica has received.
+
+    MySQL does not send a replica the GTIDs that it had when it connected. Old versions count such a skipped transaction
+    as acknowledged, and with it all earlier ones. 8.0.28 does so, and 8.0.33 does not."""
+    version = tuple(map(int, re.findall(r"\d+", seen.version)[:3]))
+    return seen.semi_sync.source_enabled and version < _SKIPS_SAFELY_SINCE
 
 
 def _instead_of_rebuild(plan: LocalPlan, state: ClusterState, found: Findings) -> LocalPlan | None:

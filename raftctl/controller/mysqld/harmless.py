@@ -36,6 +36,7 @@ logger = logging.getLogger(__name__)
 FILE: Final = "harmless.json"
 SEARCH_SECONDS: Final = 120.0
 RETRY_SECONDS: Final = 1.0
+RETRY_SECONDS_MAX: Final = 600.0
 ATTEMPTS: Final = 5
 OVERDUE_SECONDS: Final = 60.0  # a primary of release 1.0.0 never repairs
 MARK_TRANSACTIONS: Final = 2000  # note the end of the binary log this often, so that a search need not read all of it
@@ -55,6 +56,25 @@ class _Proven(msgspec.Struct, frozen=True):
     def on(self, seen: MySQLObservation) -> GTIDSet:
         holds = self.server_uuid == seen.server_uuid and self.executed <= seen.gtid_executed
         return self.gtids if holds else GTIDSet()
+
+
+class _Unread(msgspec.Struct, frozen=True):
+    """Transactions whose search has failed, first at the time `since`. The next search is due at `retry_at`."""
+
+    gtids: GTIDSet = GTIDSet()
+    since: float = 0.0
+    retry_at: float = 0.0
+
+    def failed(self, gtids: GTIDSet, now: float) -> _Unread:
+        since = self.since if self.gtids & gtids else now
+        return _Unread(self.gtids | gtids, since, now + min(max(now - since, RETRY_SECONDS), RETRY_SECONDS_MAX))
+
+    def resting(self, now: float) -> GTIDSet:
+        return self.gtids if now < self.retry_at else GTIDSet()
+
+    def overdue(self, now: float) -> GTIDSet:
+        """Return those for which a rebuild waits no longer."""
+        return self.gtids if now - self.since >= SEARCH_SECONDS else GTIDSet()
 
 
 class HarmlessWatch:
@@ -79,6 +99,7 @@ class HarmlessWatch:
         self.poke = self._wake.set
         self._examining = asyncio.Lock()
         self._refused, self._refused_in = GTIDSet(), (0, "")  # examined in vain, in this epoch and under this UUID
+        self._unread = _Unread()
         self._marks: deque[Position] = deque(maxlen=2)
         self._marked = 0
         self._untold = Proof(GTIDSet(), frozenset())  # proven, and not yet in the history as repaired
@@ -96,12 +117,14 @@ class HarmlessWatch:
             return rules.Findings()
         if self._refused_in != (state.epoch, seen.server_uuid):
             self._refused, self._refused_in = GTIDSet(), (state.epoch, seen.server_uuid)
+            self._unread = _Unread()
         proven = self._proven.on(seen)
         if not proven:
             self._proven = _Proven()
+        examined = proven | self._refused | self._unread.overdue(self._context.clock())
         return rules.Findings(
             harmless=rules.claimable(state, me, seen, proven, others) if proven else proven,
-            unexamined=seen.gtid_executed - (proven | self._refused) if state.primary != me else GTIDSet(),
+            unexamined=seen.gtid_executed - examined if state.primary != me else GTIDSet(),
             missing=rules.missing(state, me, self._report(), others),
             on_primary=others[state.primary].on_disk if state.primary in others else GTIDSet(),
             overdue=self._context.clock() - self._repaired_at >= OVERDUE_SECONDS,
@@ -133,12 +156,18 @@ class HarmlessWatch:
         async with self._examining:
             if (seen := self._report().observation) is None:
                 return GTIDSet()
-            if new := (suspects & seen.gtid_executed) - self._proven.on(seen) - self._refused:
+            skipped = self._proven.on(seen) | self._refused | self._unread.resting(self._context.clock())
+            if new := (suspects & seen.gtid_executed) - skipped:
                 await self._examine(new, seen)
             return suspects & self.findings(seen).harmless
 
     async def _examine(self, suspects: GTIDSet, seen: MySQLObservation) -> None:
         proof = await self._prove(suspects - seen.gtid_purged)
+        if proof is None:
+            self._unread = self._unread.failed(suspects, self._context.clock())
+            self._on_write()
+            return
+        self._unread = msgspec.structs.replace(self._unread, gtids=self._unread.gtids - suspects)
         if proof.gtids:
             self._proven = _Proven(seen.server_uuid, seen.gtid_executed, self._proven.on(seen) | proof.gtids)
             self._untold = Proof(self._untold.gtids | proof.gtids, self._untold.kinds | proof.kinds)
@@ -152,7 +181,8 @@ class HarmlessWatch:
             except OSError as error:
                 logger.warning("cannot write %s: %s", self._file, error)
 
-    async def _prove(self, suspects: GTIDSet) -> Proof:
+    async def _prove(self, suspects: GTIDSet) -> Proof | None:
+        """Return None if the binary log cannot be read now."""
         after = self._marks[0] if self._marks else None
 
         def search() -> Proof:
@@ -169,7 +199,7 @@ class HarmlessWatch:
                 break
             after = None  # the file may have been replaced
             await asyncio.sleep(RETRY_SECONDS)
-        return Proof(GTIDSet(), frozenset())
+        return None
 
     def _follow_repair(self, harmless: GTIDSet, primary: MemberReport | None) -> None:
         """Write to the history what the primary has repaired. `primary` is None on the primary itself."""
