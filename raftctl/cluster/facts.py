@@ -42,16 +42,20 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     state: MySQLState
     observation: MySQLObservation | None = None
     error: str = ""
-    errant: GTIDSet = GTIDSet()  # executed here but not on the primary
+    errant: GTIDSet = GTIDSet()  # executed here but not on the primary. For release 1.0.0, also `harmless` ones
     disk_waits_seconds: float = 0.0
     disk_full: str = ""
     damage: str = ""
     saved: str = ""
     needs_rebuild: str = ""
     incomplete: bool = False
-    harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`); never in `errant`
+    harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`)
     commits_wait_seconds: float = 0.0
     keeps_failing: bool = False  # `error` is about an action that the controller has repeated in vain
+
+    @property
+    def errant_writes(self) -> GTIDSet:
+        return self.errant - self.harmless
 
     @property
     def disk_stalled(self) -> bool:
@@ -129,7 +133,7 @@ class MemberReport(msgspec.Struct, frozen=True):
 
     @property
     def errant(self) -> GTIDSet:
-        return self.mysql.errant if self.mysql else GTIDSet()
+        return self.mysql.errant_writes if self.mysql else GTIDSet()
 
     @property
     def harmless(self) -> GTIDSet:

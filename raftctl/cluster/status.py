@@ -295,7 +295,7 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
         state=mysql.state,
         writable=False if mysql.state is MySQLState.DOWN else None,
         error=mysql.error or None,
-        errant=str(mysql.errant),
+        errant=str(mysql.errant_writes),
         disk_waits_seconds=mysql.disk_waits_seconds,
         disk_full=mysql.disk_full,
         damage=mysql.damage,

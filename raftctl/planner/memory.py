@@ -33,7 +33,7 @@ from raftctl.planner.actions import (
 from raftctl.planner.backoff import ActionBackoff, closes
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import GroupMemory
-from raftctl.planner.harmless import Findings, amend
+from raftctl.planner.harmless import Findings, amend, errant_for_old_leader
 from raftctl.planner.outside_acks import OutsideAcks
 from raftctl.planner.pace import RETRY_SECONDS, Pace
 from raftctl.planner.plans import LocalContext, LocalPlan
@@ -261,10 +261,11 @@ class Memory:
             facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
             return msgspec.structs.replace(facts, harmless=self.report.harmless)  # it belongs to `last`
         errant = known.errant if state.primary != self._me else GTIDSet()
+        unrepaired = errant_for_old_leader(state, self._me, known.findings.harmless, known.reports)
         return MySQLFacts(
             self._rules(state.engine).describe(state, self._me, seen),
             seen,
-            errant=(plan.errant | (errant & seen.gtid_executed)) - known.findings.harmless,
+            errant=((plan.errant | (errant & seen.gtid_executed)) - known.findings.harmless) | unrepaired,
             harmless=known.findings.harmless,
             error=self._error(plan) or self._group.error,
             disk_waits_seconds=known.disk_waits_seconds,

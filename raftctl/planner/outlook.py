@@ -169,6 +169,6 @@ def _kept_on(state: ClusterState, view: ClusterView, name: str, *, is_successor:
     if is_successor:
         return seen.holds
     mysql = report.mysql
-    in_doubt = mysql.errant or mysql.damage or mysql.incomplete or mysql.state is MySQLState.REBUILDING
+    in_doubt = mysql.errant_writes or mysql.damage or mysql.incomplete or mysql.state is MySQLState.REBUILDING
     replicates = mysql.state is MySQLState.REPLICA and receives(state, report) and is_applying(report)
     return GTIDSet() if in_doubt or replicates else seen.gtid_executed

@@ -53,6 +53,7 @@ STATEMENT_SECONDS: Final = 5.0
 READ_ONLY_SECONDS: Final = 2.0
 APPLY_SLICE_SECONDS: Final = 0.5  # wait this long for the applier, then probe mysqld again
 FLUSH_SECONDS: Final = 1.0
+SKIPPED_SECONDS: Final = 0.2  # an empty transaction that waits longer was probably not sent to any replica
 COMMIT_SLICE_SECONDS: Final = 0.1  # a primary commits empty transactions this long, then probes mysqld again
 ACCOUNTS_SECONDS: Final = 1.0
 START_SECONDS: Final = 5.0
@@ -223,10 +224,13 @@ class ActionExecutor:
         timeout, seconds = (FLUSH_SECONDS, COMMIT_SLICE_SECONDS) if action.as_primary else (STATEMENT_SECONDS,) * 2
         with connect(endpoint, connect_timeout=CONNECT_SECONDS, timeout=timeout) as conn:
             self._profile.prepare_session(conn)
+            patience = SKIPPED_SECONDS if action.as_primary else None
             try:
-                is_done = commit_empty(conn, action.gtids, seconds=seconds)
+                is_done = commit_empty(conn, action.gtids, seconds=seconds, commit_timeout=patience)
             except StatementTimeout:  # the commit goes on
                 is_done = False
+                if action.as_primary:  # a replica that had the GTID when it connected acknowledges only what follows
+                    self._flush_pending_acks()
         if not is_done and not action.as_primary:
             raise NotVerified(f"{endpoint}: not all of them are committed yet")
 

@@ -15,6 +15,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.forced import choose_data
+from raftctl.planner.harmless import dispensable
 from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.semi_sync.diagnosis import (
     RESTART_SECONDS,
@@ -200,16 +201,14 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
 
     `pool` has the candidates' reports. A candidate may have extra, unacknowledged transactions that `target` lacks.
     The command leaves such a candidate out of the new sync set."""
-    certificate = pool[target].holds
-    sync_set = tuple(
-        m for m, report in pool.items() if report.holds - report.harmless <= certificate and not report.unfit
-    )
+    holds = pool[target].holds
+    sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= holds and not report.unfit)
     others = ", ".join(m for m in pool if m != target)
     flaw = f"; it {pool[target].fitness.missing_rows}" if pool[target].fitness.missing_rows else ""
     return Promote(
         based_on=state.version,
         target=target,
-        certificate=certificate,
+        certificate=holds - dispensable(state, pool.values()),
         sync_set=sync_set,
         required_acks=wanted_acks(state, sync_set),
         locked=tuple(m for m in state.data_members if m not in sync_set),

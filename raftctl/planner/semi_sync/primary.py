@@ -159,7 +159,8 @@ def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalConte
     After a replica connects, MySQL can overlook its acknowledgements for up to a second.
     An empty transaction ends this delay, because it triggers new acknowledgements.
     An outsider that hangs is disconnected, so that commits need not wait for it any more."""
-    able = seen.writable and seen.semi_sync.clients >= state.source_acks
+    is_demoted = state.phase is Phase.SWITCHOVER and seen.semi_sync.wait_sessions > 0  # FLUSH works if read-only
+    able = (seen.writable or is_demoted) and seen.semi_sync.clients >= state.source_acks
     flush = (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
     return (DisconnectReaders(context.outsiders_in_the_way), *flush) if context.outsiders_in_the_way else flush
 

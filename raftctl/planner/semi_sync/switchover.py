@@ -17,6 +17,7 @@ from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.harmless import dispensable
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.sync_set import able_without
@@ -198,7 +199,7 @@ def advance_switchover(
     return Promote(
         based_on=state.version,
         target=target,
-        certificate=report.on_disk,
+        certificate=report.on_disk - dispensable(state, (final, report)),
         sync_set=state.sync_set,
         required_acks=wanted_acks(state, state.sync_set),
         locked=state.locked,

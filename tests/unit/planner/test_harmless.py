@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from raftctl.cluster.commands import Promote
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupView
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner import actions as do
-from raftctl.planner.harmless import Findings, amend, claimable, dispensable, missing, suspects
+from raftctl.planner.harmless import Findings, amend, claimable, dispensable, errant_for_old_leader, missing, suspects
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.semi_sync.failover import choose
 from tests.support.planner_builders import (
@@ -51,6 +52,31 @@ def chosen(*reports: MemberReport) -> object:
 def test_a_failover_needs_no_harmless_transaction() -> None:
     db2, db3 = told("db2", "A:1-100,B:1", "B:1", FAILOVER), told("db3", "A:1-101,C:1", "C:1", FAILOVER)
     assert chosen(db2, db3) == ("db3", ("db2", "db3"))
+
+
+def test_unrepaired_transactions_of_the_target_are_not_required() -> None:
+    db2, db3 = told("db2", "A:1-100,C:1", "", FAILOVER), told("db3", "A:1-101,C:1-2", "C:1-2", FAILOVER)
+    made = choose(FAILOVER, a_view(FAILOVER, reports=(db2, db3), missing=("db1",)))
+    assert isinstance(made, Promote)
+    assert (made.certificate, made.sync_set) == (gtids("A:1-101,C:1"), ("db2", "db3"))
+
+
+def test_only_a_leader_of_release_1_0_0_takes_them_for_errant() -> None:
+    old = by_name(told("db1", "A:1-100,B:1"), told("db3", "A:1-100"))
+    new = {name: replace(report, timers=0) for name, report in old.items()}
+    assert not errant_for_old_leader(FAILOVER, "db2", gtids("B:1-2"), new)
+    errant = errant_for_old_leader(FAILOVER, "db2", gtids("B:1-2"), new | {"db3": old["db3"]})
+    assert errant == gtids("B:2")
+    db2 = told("db2", "A:1-100,B:1-2", "B:1-2", FAILOVER)
+    db2 = replace(db2, mysql=replace(db2.mysql, errant=errant))
+    assert chosen(db2, told("db3", "A:1-100", "", FAILOVER)) == ("db2", ("db2", "db3"))
+
+
+@pytest.mark.parametrize(("foreign", "claimed"), [(None, ""), (gtids("B:2"), "B:1")])
+def test_a_second_groups_transactions_are_never_harmless(foreign: GTIDSet | None, claimed: str) -> None:
+    seen = a_replica(executed="B:1-2")
+    seen = replace(seen, group=GroupView(seen.server_uuid, is_foreign=True, foreign_gtids=foreign))
+    assert claimable(STEADY, "db2", seen, gtids("B:1-2"), {}) == gtids(claimed)
 
 
 def test_a_failover_needs_what_is_not_proven_harmless() -> None:
@@ -112,7 +138,17 @@ def test_a_replica_fills_in_only_what_is_harmless_and_purged() -> None:
 
 
 @pytest.mark.parametrize(
-    ("seen", "commits"), [({}, True), ({"clients": 0}, False), ({"owned": "B:1"}, False), ({"read_only": True}, False)]
+    ("seen", "commits"),
+    [
+        ({}, True),
+        ({"clients": 0}, False),
+        ({"owned": "B:1"}, False),
+        ({"read_only": True}, False),
+        ({"gtid_reserved": gtids("B:2")}, False),
+        ({"version": "8.0.28-log"}, False),
+        ({"version": "8.0.33"}, True),
+        ({"version": "8.0.28", "acks": 0}, True),
+    ],
 )
 def test_the_primary_commits_only_if_it_need_not_wait(seen: dict[str, Any], commits: bool) -> None:
     found = Findings(missing=gtids("B:1-2"))

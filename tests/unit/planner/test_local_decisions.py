@@ -340,6 +340,13 @@ CASES = {
         (do.FlushPendingAcks(), do.StopWriting()),
         a_context(commits_stalled=True),
     ),
+    "a waiting commit is flushed on a read-only primary, too": Case(
+        SWITCHOVER,
+        "db1",
+        a_source(waiting=1, read_only=True, super_read_only=True),
+        (do.FlushPendingAcks(), do.StopWriting()),
+        a_context(commits_stalled=True),
+    ),
     "super_read_only alone is not enough to be quiet": Case(
         SWITCHOVER, "db1", a_source(**HANGING), (do.StopWriting(),)
     ),
