@@ -9,7 +9,7 @@ import pytest
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.status_model import IssueCode
-from raftctl.controller.mysqld import harmless
+from raftctl.controller.mysqld import harmless, scheduled_events
 from raftctl.mysql.accounts import unlogged_and_writable
 from raftctl.mysql.binlog_search import end_of_log
 from raftctl.sandbox.base import Target
@@ -36,6 +36,9 @@ def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> It
             f"CREATE EVENT jobs.early {TICK.format('', 'early')}",
             f"CREATE EVENT jobs.never {TICK.format('DISABLE', 'never')}",
         )
+        # A test purges the binary log. Then only these lists tell which events were enabled.
+        lists = [made.sandbox.directory / name / "state" / scheduled_events.FILE for name in made.sandbox.layout.names]
+        wait_until(lambda: all(file.exists() and '"never"' in file.read_text() for file in lists), what="the lists")
         yield made
 
 
