@@ -17,6 +17,7 @@ ALLOWED = {
     "controller/coordination/cluster_log.py": "stamps history entries, which people read and nothing decides by",
     "controller/process/tasks.py": "lets controllers wake up together; a wrong clock only moves these moments",
     "controller/mysqld/scheduled_events.py": "MySQL runs events by the wall clock; no change of primary depends on it",
+    "controller/mysqld/group_record.py": "MySQL names a group by the time of its bootstrap; older ones are not judged",
     "controller/certificates.py": "certificates expire by the wall clock; it only warns",
 }
 WALL_CLOCK = {("time", "time"), ("time", "time_ns"), ("datetime", "now"), ("datetime", "utcnow"), ("date", "today")}
