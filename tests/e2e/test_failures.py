@@ -147,28 +147,30 @@ def test_two_of_three_hosts_down(stage: Stage) -> None:
     stage.verify(writer)
 
 
-def watchers(stage: Stage) -> list[int]:
-    """Return the sessions of all watchdogs, and of all controllers that look for damaged data."""
-    found: list[int] = []
+def watchers(stage: Stage) -> set[tuple[str, int]]:
+    """Return the sessions of all watchdogs, and those with which controllers look for damage and wrong settings."""
+    found = set()
     for member in stage.sandbox.layout.names:
         with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as conn:
             query = "SELECT PROCESSLIST_ID AS id FROM performance_schema.session_connect_attrs WHERE ATTR_VALUE = %s"
-            found += [row["id"] for row in conn.query(query, (WATCHER,))]
-    return sorted(found)
+            found |= {(member, row["id"]) for row in conn.query(query, (WATCHER,))}
+    return found
 
 
 def test_switchover_under_load(stage: Stage) -> None:
     stage.wait_healthy()
-    wait_until(lambda: len(watchers(stage)) == 6, what="two such sessions on each host")
+    wait_until(lambda: len(watchers(stage)) >= 9, what="three such sessions on each host")
     before = watchers(stage)
     with stage.writing(patience=30.0) as writer:
+        before &= watchers(stage)  # some last only for a moment
+        assert len(before) >= 9
         for _ in range(3):
             old = stage.wait_healthy().primary
             done = stage.raftctl("switchover", "--yes")
             assert done.returncode == 0, done
             assert stage.status().primary != old
             assert writer.wait_for(20, 60)
-    wait_until(lambda: watchers(stage) == before, what="the same sessions: a switchover ends none of them")
+    wait_until(lambda: watchers(stage) >= before, what="the same sessions: a switchover ends none of them")
     tally = stage.verify(writer)
     assert tally.unsure_present == 0
 

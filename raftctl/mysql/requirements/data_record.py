@@ -62,6 +62,7 @@ class FilterTracker:
         self.in_force: frozenset[str] = frozenset()
         self._executed: GTIDSet | None = None
         self._is_last_resort = False  # the primary is lost and the applier has failed, so IDEMPOTENT is the way out
+        self._had_failed = False
 
     def forget(self) -> None:
         """Call this when the server has new data."""
@@ -70,11 +71,13 @@ class FilterTracker:
     def note(self, record: DataRecord, seen: MySQLObservation, *, is_primary: bool) -> DataRecord:
         """Return `record` after the probe `seen`. `is_primary`: the cluster writes to this server."""
         before, now = self.in_force, frozenset(seen.by_hand.filters)
+        is_cut_off = seen.channel is not None and seen.channel.receiver != ReceiverState.ON
+        has_failed = bool(seen.channel and seen.channel.applier_error_code)
         if IDEMPOTENT not in now:
-            channel = seen.channel
-            self._is_last_resort = bool(channel and channel.applier_error_code and channel.receiver != ReceiverState.ON)
-        elif self._is_last_resort:
-            now -= {IDEMPOTENT}
+            self._is_last_resort = has_failed and is_cut_off
+        elif self._is_last_resort or (self._had_failed and is_cut_off and IDEMPOTENT not in before):
+            now, self._is_last_resort = now - {IDEMPOTENT}, True  # the last probe may be from before the primary's end
+        self._had_failed = has_failed
         executed, self._executed, self.in_force = self._executed, seen.gtid_executed, now
         if is_primary:  # its rows are the cluster's now, whatever it lacks
             wrote = record.wrote_filtered or bool(now)

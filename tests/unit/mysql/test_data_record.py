@@ -40,6 +40,10 @@ def test_idempotent_is_excused_only_as_the_last_resort() -> None:
     assert after(a_replica(), skipping).applied_under == (IDEMPOTENT,)
     stuck = a_replica(channel=a_channel(receiver="CONNECTING", applier_running=False, applier_error_code=1032))
     assert after(stuck, skipping, skipping).applied_under == ()
+    failed = a_replica(channel=a_channel(applier_running=False, applier_error_code=1032))
+    assert after(failed, skipping).applied_under == (IDEMPOTENT,)
+    alone = a_replica(executed="A:1-101", by_hand=skipping.by_hand, channel=a_channel(receiver="CONNECTING"))
+    assert after(failed, alone, skipping).applied_under == ()
 
 
 def test_a_filter_is_common_until_a_data_member_is_known_to_lack_it() -> None:
