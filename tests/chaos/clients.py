@@ -103,6 +103,7 @@ class Client(threading.Thread):
             self._conn = connect(self._members[self._order[0]], connect_timeout=CONNECT_SECONDS, timeout=CALL_SECONDS)
             self._conn.execute(f"USE `{self._database}`")
             self._conn.execute("SET SESSION innodb_lock_wait_timeout = 1, lock_wait_timeout = 1")
+            self._conn.execute("SET SESSION transaction_read_only = DEFAULT")  # as for any client but raftctl
         except MySQLError:
             self._leave()
             return False
