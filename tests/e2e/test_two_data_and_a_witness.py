@@ -205,7 +205,7 @@ def test_a_lone_primary_is_lost_for_good(stage: Stage) -> None:
     done = stage.raftctl("force-members", replica, "w1", "--confirm", "sandbox")
     assert done.returncode == 0, (done, stage.story())
     assert stage.takes_a_write(replica)
-    long_ago = time.time() - 8 * 86400
+    long_ago = time.time() - 31 * 86400  # MySQL keeps binary logs for 30 days
     for log in old:
         os.utime(log, (long_ago, long_ago))
     stage.sandbox.start(primary, Target.HOST)
