@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -12,6 +13,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.mysql.client import connect
 from raftctl.mysql.observe import observe
+from raftctl.mysql.sessions import kill
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
@@ -41,17 +43,23 @@ def replicas_of(stage: Stage, primary: str) -> list[str]:
 def transaction_held(stage: Stage, member: str) -> Iterator[GTIDSet]:
     """Start a transaction with the GTID of a later one, so that the applier waits for it.
 
-    This is not a lock, so raftctl does not find a session to end."""
+    This is not a lock, and the session is busy, so raftctl does not end it."""
     primary = stage.status().primary
     assert primary
     with connect(stage.own_endpoint(primary), connect_timeout=10.0, timeout=10.0) as conn:
         uuid = conn.scalar("SELECT @@server_uuid")
-    with connect(dba_of(stage, member), connect_timeout=10.0, timeout=60.0) as conn:
+    with connect(dba_of(stage, member), connect_timeout=10.0, timeout=400.0) as conn, ThreadPoolExecutor(1) as thread:
+        session = conn.thread_id
         with writes_held(stage, primary):
             number = max(i.last for i in stage.executed(primary).restrict(uuid).intervals()) + 100
             conn.execute("SET gtid_next = %s", (f"{uuid}:{number}",))
             conn.execute("BEGIN")
-        yield GTIDSet.parse(f"{uuid}:{number}")
+            thread.submit(conn.execute, "DO SLEEP(300)")
+        try:
+            yield GTIDSet.parse(f"{uuid}:{number}")
+        finally:
+            with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as own:
+                kill(own, session)
 
 
 def has_received(stage: Stage, member: str, gtids: GTIDSet) -> bool:
