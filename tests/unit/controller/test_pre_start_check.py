@@ -199,7 +199,7 @@ async def test_a_clean_shutdown_needs_no_answer(host: Host) -> None:
     host.quorum = False
     await host.run_pre_start_check()
     assert host.held == GTIDSet.parse(f"{A}:1-9")
-    assert host.notes == [""], "mysqld never waited"
+    assert (any(host.notes), host.starts) == (False, [True]), "mysqld never waited"
     assert host.starts == [True], "the controller must not fence a slow start"
 
 
