@@ -14,6 +14,8 @@ from raftctl.mysql.running_facts import IDEMPOTENT
 
 replace = msgspec.structs.replace
 
+_SKIP_ERRORS = "replica_skip_errors"
+
 
 class DataRecord(msgspec.Struct, frozen=True):
     """It outlives restarts of mysqld and of the controller.
@@ -22,6 +24,8 @@ class DataRecord(msgspec.Struct, frozen=True):
     `applied_under`: the filters under which this server has applied transactions since then.
     `applied_under_common`: the same, for the times at which all data members had the filter.
     `wrote_filtered`: it was the primary while it had a filter, so it may have rows that no other member has.
+    `excused`: its `replica_skip_errors`, if it was the primary with it. That needs a restart, which an adopted primary
+        gets only after a switchover. The setting drops no row by itself, and this server's rows were the cluster's.
     `emptied`: the tables that the CLONE has left empty.
     `peers`: the last known filters of the other data members. A failover needs them while the primary is silent.
     `running_channels`: the named channels that ran at the last probe."""
@@ -30,6 +34,7 @@ class DataRecord(msgspec.Struct, frozen=True):
     applied_under: tuple[str, ...] = ()
     applied_under_common: tuple[str, ...] = ()
     wrote_filtered: bool = False
+    excused: tuple[str, ...] = ()
     emptied: tuple[str, ...] = ()
     peers: dict[str, tuple[str, ...]] = {}
     running_channels: tuple[str, ...] = ()
@@ -71,6 +76,8 @@ class FilterTracker:
     def note(self, record: DataRecord, seen: MySQLObservation, *, is_primary: bool) -> DataRecord:
         """Return `record` after the probe `seen`. `is_primary`: the cluster writes to this server."""
         before, now = self.in_force, frozenset(seen.by_hand.filters)
+        skips = {one for one in now if one.startswith(_SKIP_ERRORS) and (is_primary or one in record.excused)}
+        record, before, now = replace(record, excused=tuple(skips)), before - skips, now - skips
         is_cut_off = seen.channel is not None and seen.channel.receiver != ReceiverState.ON
         has_failed = bool(seen.channel and seen.channel.applier_error_code)
         if IDEMPOTENT not in now:

@@ -46,6 +46,14 @@ def test_idempotent_is_excused_only_as_the_last_resort() -> None:
     assert after(failed, alone, skipping).applied_under == ()
 
 
+def test_skipped_errors_are_excused_on_a_former_primary_until_its_restart() -> None:
+    skips = ByHand(filters=("replica_skip_errors = 1062",))
+    replica, later = (a_replica(executed=executed, by_hand=skips) for executed in ("A:1-101", "A:1-102"))
+    assert after(a_replica(), replica).applied_under == skips.filters
+    assert after(a_source(by_hand=skips), replica).applied_under == ()
+    assert after(a_source(by_hand=skips), a_replica(), later).applied_under == skips.filters
+
+
 def test_a_filter_is_common_until_a_data_member_is_known_to_lack_it() -> None:
     assert DataRecord(peers={"db1": (FILTER,), "db2": (FILTER,)}).uncommon([FILTER]) == []
     assert DataRecord(peers={"db1": (), "db2": (FILTER,)}).uncommon([FILTER]) == [FILTER]
