@@ -187,9 +187,8 @@ def _check_timers(now: ClusterStatus, state: ClusterState, wanted: Settings) -> 
     if not is_undo and (wrong := what_is_wrong(*times_of(wanted))):
         hint = "the defaults are 1s and 300ms. A silent primary is replaced after about one election timeout"
         raise UsageError(f"raft.{wrong}", hint=hint)
-    if old := [
-        row.name for row in now.members if row.raftctl_version == FIXED_TIMERS
-    ]:  # as the leader, it cannot say why
+    # As the leader, that release could not say why it refuses.
+    if old := [row.name for row in now.members if row.raftctl_version == FIXED_TIMERS]:
         text = f"raftctl {FIXED_TIMERS} on {', '.join(old)} cannot change the Raft timers"
         raise RefusedError(text, reason="needs-upgrade", hint="upgrade it with `raftctl bootstrap`")
 

@@ -12,10 +12,9 @@ import msgspec
 
 from raftctl.cluster.address import join_address
 from raftctl.cluster.fitness import ByHand, OtherChannel
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.mysql.client import Connection
-from raftctl.mysql.server_facts import ServerFacts, filter_texts, split_rules
+from raftctl.mysql.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
 
 IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
 LOSSY: Final = "replica_type_conversions = ALL_LOSSY"
@@ -66,22 +65,6 @@ def with_by_hand(conn: Connection, seen: MySQLObservation) -> MySQLObservation:
         lag = max(channel.apply_lag_seconds or 0.0, float(by_hand.delay_seconds - found["remaining"]))
         channel = msgspec.structs.replace(channel, apply_lag_seconds=lag)
     return msgspec.structs.replace(seen, by_hand=by_hand, channel=channel)
-
-
-def bare_facts(version: str, variables: dict[str, str]) -> ServerFacts:
-    """Return facts of which only the variables are known."""
-    return ServerFacts(
-        version=version,
-        server_uuid=variables.get("server_uuid", ""),
-        variables=variables,
-        dynamic=frozenset(),
-        plugins=frozenset(),
-        gtid_executed=GTIDSet(),
-        gtid_purged=GTIDSet(),
-        tables=None,
-        tls=True,
-        own_account=True,
-    )
 
 
 def read_settings(conn: Connection) -> ServerFacts:

@@ -138,7 +138,12 @@ def mysql_facts(
 
 def _of_unsupported(conn: Connection, version: str) -> ServerFacts:
     """Return enough to name the version as the cause. The other queries would fail with misleading errors."""
-    variables = _named(conn, "SHOW GLOBAL VARIABLES")
+    facts = bare_facts(version, _named(conn, "SHOW GLOBAL VARIABLES"))
+    return msgspec.structs.replace(facts, tls=False, own_account=False)
+
+
+def bare_facts(version: str, variables: dict[str, str]) -> ServerFacts:
+    """Return facts of which only the variables are known."""
     return ServerFacts(
         version=version,
         server_uuid=variables.get("server_uuid", ""),
@@ -148,7 +153,8 @@ def _of_unsupported(conn: Connection, version: str) -> ServerFacts:
         gtid_executed=GTIDSet(),
         gtid_purged=GTIDSet(),
         tables=None,
-        tls=False,
+        tls=True,
+        own_account=True,
     )
 
 

@@ -355,23 +355,18 @@ class StaleDecision(Rules):
         return super().apply(state, command, index)
 
 
-class _WithOutsideAcks(Rules):
+class OutsidersCount(Rules):
+    """R6: let the acknowledgement of a server that is not a member stand in for a member's."""
+
     def extra(self, seen: MySQLObservation) -> int:
-        raise NotImplementedError
+        return 0
 
     def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
         extra = self.extra(seen) if state.source_acks else 0
         return decide_local(state, me, seen, replace(context, outside_acks=extra))
 
 
-class OutsidersCount(_WithOutsideAcks):
-    """R6: let the acknowledgement of a server that is not a member stand in for a member's."""
-
-    def extra(self, seen: MySQLObservation) -> int:
-        return 0
-
-
-class ForgetsOutsiders(_WithOutsideAcks):
+class ForgetsOutsiders(OutsidersCount):
     """R6: wait for fewer acknowledgements as soon as an outsider has left."""
 
     def extra(self, seen: MySQLObservation) -> int:
