@@ -30,7 +30,14 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.running import COMPARED, UNFIT, judge_running
-from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables, binlog_filters, filter_texts
+from raftctl.mysql.server_facts import (
+    ReplicationChannel,
+    ServerFacts,
+    UserTables,
+    bare_facts,
+    binlog_filters,
+    filter_texts,
+)
 from raftctl.mysql.sessions import WATCHER
 from raftctl.planner.memory import ProbeResult
 
@@ -312,7 +319,7 @@ class FitnessWatch:
         )
         tables = UserTables(0, not_innodb=tuple(reading.other_engines)[:NAMES_MAX])
         others = [
-            server(name, running_facts.bare_facts(shared.version, shared.variables))
+            server(name, bare_facts(shared.version, shared.variables))
             for name in state.members
             if name != me and (shared := self._shared_by(name))
         ]

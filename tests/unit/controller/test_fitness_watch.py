@@ -14,7 +14,7 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld import fitness
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.mysql.client import Endpoint
-from raftctl.mysql.running_facts import bare_facts
+from raftctl.mysql.server_facts import bare_facts
 from raftctl.planner.memory import ProbeResult
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_replica, a_report, a_state
