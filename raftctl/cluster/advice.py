@@ -52,6 +52,7 @@ ADVICE: Final = {
     IssueCode.NOT_ACKNOWLEDGING: f"wait: its controller corrects this. If it does not, {_LOGS}",
     IssueCode.ERRANT_TRANSACTIONS: "save any data that you need, then run `raftctl member rebuild {member}`",
     IssueCode.UNFIT: "",
+    IssueCode.ACKNOWLEDGEMENTS_FORGOTTEN: "",
     IssueCode.ROWS_MISSING: "",
     IssueCode.WRITES_UNPROTECTED: "remove the option and restart mysqld on {member}. Then rebuild the replicas",
     IssueCode.ACTION_FAILING: f"remove the cause of the error; {_LOGS}",

@@ -94,6 +94,8 @@ class Event(enum.StrEnum):
     UNFIT = "unfit", Severity.WARNING
     FIT_AGAIN = "fit-again", Severity.INFO, "may acknowledge writes and be promoted again"
     TABLES_EMPTIED = "tables-emptied", Severity.CRITICAL
+    RELAY_LOG_DISCARDED = "relay-log-discarded", Severity.INFO
+    CAUGHT_UP = "caught-up", Severity.INFO
     DELAY_REMOVED = "delay-removed", Severity.WARNING
     CHANNEL_STOPPED = "channel-stopped", Severity.WARNING
     APPLIER_STOPPED = "applier-stopped", Severity.WARNING

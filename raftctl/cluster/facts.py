@@ -101,7 +101,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
     `hears_primary`: this controller receives reports from the primary's controller.
     `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago.
-    `forgot`: its host lost power with an unsynced relay log, and it has not caught up with a primary since (R13)."""
+    `unsynced`: it may have acknowledged writes that are only in its host's memory (rule R13).
+    `forgot`: that memory was lost, and it has not caught up with a primary since."""
 
     member: str
     seq: int
@@ -122,6 +123,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     long_names: bool = False  # its program can work with the names of `raftctl.cluster.names.is_long`
     timers: int | None = None  # the serial of the Raft timers that it uses; None if its program cannot change them
     fitness: Fitness = Fitness()  # by the table of requirements
+    unsynced: bool = False
     forgot: bool = False
 
     @property

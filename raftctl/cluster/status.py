@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState, Outlook
-from raftctl.cluster.fitness_issues import fitness_issues, notices
+from raftctl.cluster.fitness_issues import fitness_issues, forgetting_issues, notices
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.issues import NOT_ASKED, find_issues
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
@@ -103,6 +103,7 @@ def build_status(
     found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
     outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
     issues = _two_branches(evidence) + found + tuple(fitness_issues(evidence.facts))
+    issues += tuple(forgetting_issues(state, evidence.facts))
     issues += outsider_issues(state, outsiders) + _failing_actions(evidence) + _held_back(evidence)
     outlook = _outlook(evidence, foresee, is_calm=not issues)
     issues += _single_points(outlook, issues)

@@ -56,6 +56,7 @@ class IssueCode(enum.StrEnum):
     NOT_ACKNOWLEDGING = "not-acknowledging"
     ERRANT_TRANSACTIONS = "errant-transactions"
     UNFIT = "unfit"
+    ACKNOWLEDGEMENTS_FORGOTTEN = "acknowledgements-forgotten"
     ROWS_MISSING = "rows-missing"
     WRITES_UNPROTECTED = "writes-unprotected"
     ACTION_FAILING = "action-failing"

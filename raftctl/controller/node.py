@@ -245,6 +245,8 @@ class Node:
                     tasks.create_task(retried(what, run))
         finally:
             await self.raft.stop()
+            if self._leaving and self.reconciler is not None:
+                await self.reconciler.leave()
 
     def _answering_pre_start(self) -> contextlib.AbstractAsyncContextManager[None]:
         reconciler = self.reconciler
@@ -277,6 +279,7 @@ class Node:
         if self.reconciler is not None:
             tasks["watching mysqld"] = self.reconciler.run
             tasks["watching the lease"] = self.reconciler.watch_lease
+            tasks["syncing the relay log"] = self.reconciler.keep_relay_log_synced
             tasks["checking for errant transactions"] = self.reconciler.errant.run
             tasks["examining errant transactions"] = self.reconciler.harmless.run
             tasks["checking for damaged data"] = self.reconciler.corruption.run

@@ -6,6 +6,7 @@ import errno
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +17,7 @@ from raftctl.mysql.binlog import read_index
 from raftctl.mysql.client import Connection
 from raftctl.mysql.errors import NotVerified
 
-# How many events MySQL may write between two syncs on a replica that does not acknowledge (MySQL's default).
+# How many events MySQL may write between two syncs where it does not sync each one (MySQL's default).
 UNSYNCED_EVENTS: Final = 10_000
 
 _INDEX_SECONDS: Final = 2.0  # how long to wait while mysqld replaces its relay log index
@@ -26,24 +27,47 @@ _LOOK_SECONDS: Final = 0.005
 _syncing = ThreadPoolExecutor(1, thread_name_prefix="relay-log")
 
 
-def sync_relay_logs(conn: Connection, *, timeout: float) -> None:
-    """Sync the relay logs to disk, so that every received transaction is durable.
+@dataclass(frozen=True)
+class RelayLogs:
+    """Where a server on this host keeps its relay logs. `owner`: the user that mysqld runs as."""
 
-    This is cheap if they are on disk already. Call it only if the receiver is stopped or syncs every event
-    (sync_relay_log = 1); otherwise newer events may stay unsynced. The server must run on this host. Raises
-    NotVerified after `timeout` seconds, and MySQLError if the relay logs cannot be read. Manual:
-    https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html#sysvar_sync_relay_log"""
+    datadir: Path
+    index: str
+    owner: int | None
+
+    def sync(self, *, timeout: float) -> None:
+        """Sync the files. This is cheap if they are on disk already.
+
+        Raises NotVerified after `timeout` seconds, and MySQLError if they cannot be read."""
+        done = _syncing.submit(_sync_all, self.datadir, self.index, self.owner)
+        try:
+            done.result(timeout)
+        except TimeoutError:
+            done.cancel()
+            raise NotVerified(f"syncing the relay log in {self.datadir} took more than {timeout:g} s") from None
+        except OSError as error:
+            why = f"{error.strerror} ({error.filename})" if error.filename else error.strerror or error
+            hint = "raftctl must be able to read MySQL's files" if isinstance(error, PermissionError) else ""
+            raise MySQLError(f"cannot sync the relay log in {self.datadir}: {why}", hint=hint) from error
+
+
+def locate(conn: Connection) -> RelayLogs:
     row = conn.query("SELECT @@GLOBAL.relay_log_index AS place, @@GLOBAL.datadir AS datadir")[0]
-    done = _syncing.submit(_sync_all, Path(row["datadir"]), row["place"] or "", conn.server_user())
-    try:
-        done.result(timeout)
-    except TimeoutError:
-        done.cancel()
-        raise NotVerified(f"{conn.endpoint}: syncing the relay log took more than {timeout:g} s") from None
-    except OSError as error:
-        why = f"{error.strerror} ({error.filename})" if error.filename else error.strerror or error
-        hint = "raftctl must be able to read MySQL's files" if isinstance(error, PermissionError) else ""
-        raise MySQLError(f"{conn.endpoint}: cannot sync the relay log: {why}", hint=hint) from error
+    return RelayLogs(Path(row["datadir"]), row["place"] or "", conn.server_user())
+
+
+def sync_relay_logs(conn: Connection, *, timeout: float) -> None:
+    """Make every received transaction durable. Raises like `RelayLogs.sync`.
+
+    Newer events may stay unsynced, unless the receiver is stopped or syncs each event."""
+    locate(conn).sync(timeout=timeout)
+
+
+def sync_each_event(conn: Connection, *, on: bool, timeout: float) -> None:
+    """Set sync_relay_log. A running receiver follows at once. Manual:
+
+    https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html#sysvar_sync_relay_log"""
+    conn.execute("SET GLOBAL sync_relay_log = %s", (1 if on else UNSYNCED_EVENTS,), timeout=timeout)
 
 
 def _sync_all(datadir: Path, place: str, owner: int | None) -> None:

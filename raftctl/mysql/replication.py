@@ -187,7 +187,9 @@ def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> No
 
 
 def discard_relay_log(conn: Connection, *, timeout: float) -> None:
-    """Stop replication, and delete what was received but not applied. Never do this in the sync set (rule R5)."""
+    """Stop replication, and delete what was received but not applied.
+
+    In the sync set, only a member that has forgotten may do this (rules R5, R13)."""
     end_replication(conn, timeout=timeout)
     _reset(conn, timeout=timeout)
 

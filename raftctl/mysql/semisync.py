@@ -17,7 +17,7 @@ from collections.abc import Collection
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.errors import NotVerified
-from raftctl.mysql.relay_log import UNSYNCED_EVENTS, sync_relay_logs
+from raftctl.mysql.relay_log import sync_each_event, sync_relay_logs
 from raftctl.mysql.replication import STOP_RECEIVER, receiver_state, start_receiver
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 from raftctl.mysql.sessions import end_own_sessions
@@ -158,8 +158,8 @@ def source_off_if_idle(conn: Connection, *, timeout: float) -> bool:
 def become_replica(conn: Connection, *, acknowledging: bool, timeout: float) -> None:
     """Switch this replica's acknowledgements on or off.
 
-    A replica that acknowledges syncs its relay log after every event (rule R2). It may then be too slow for a busy
-    primary. A replica that does not acknowledge leaves the syncing to the operating system, so it can catch up.
+    A replica begins to acknowledge with a relay log that it syncs after every event (rule R2). That may be too slow
+    for a busy primary. A replica that does not acknowledge leaves the syncing to Linux, so it can catch up.
 
     MySQL reads rpl_semi_sync_replica_enabled when the receiver connects, so this restarts a receiver that has the old
     value. If `acknowledging` is true, everything that the replica has received is on disk when this returns. The
@@ -179,11 +179,11 @@ def become_replica(conn: Connection, *, acknowledging: bool, timeout: float) -> 
         conn.wait_until("the receiver to stop", lambda: receiver_state(conn) == "OFF", timeout)
     if acknowledging:
         # Enable semi-sync last: if the sync times out on a slow disk, the replica must not look ready to acknowledge.
-        conn.execute("SET GLOBAL sync_relay_log = 1", timeout=timeout)
+        sync_each_event(conn, on=True, timeout=timeout)
         sync_relay_logs(conn, timeout=timeout)
         conn.execute("SET GLOBAL rpl_semi_sync_replica_enabled = ON", timeout=timeout)
     else:
-        conn.execute("SET GLOBAL sync_relay_log = %s", (UNSYNCED_EVENTS,), timeout=timeout)
+        sync_each_event(conn, on=False, timeout=timeout)
     if restart:
         start_receiver(conn, timeout=timeout)
     if not acknowledging and _status(conn, "replica_status") == "ON":

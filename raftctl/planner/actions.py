@@ -89,7 +89,19 @@ class PointTo(Action, frozen=True):
 
 
 class DiscardRelayLog(Action, frozen=True):
-    """Delete what a delayed replica outside the sync set has not applied yet."""
+    """Delete what is not applied yet. Only outside the sync set, or on a member that has forgotten (rule R13)."""
+
+
+class SyncRelayLog(Action, frozen=True):
+    """Let a replica sync each event before it acknowledges it, or let it acknowledge from memory (rule R13).
+
+    A mark on disk is written before the second, and removed after the first. The receiver goes on."""
+
+    each_event: bool
+
+
+class CaughtUp(Action, frozen=True):
+    """Record that this member has again every write that it may have acknowledged before it lost power."""
 
 
 class ClearDelay(Action, frozen=True):
@@ -101,8 +113,8 @@ class ClearDelay(Action, frozen=True):
 class SetAcknowledging(Action, frozen=True):
     """Make this replica acknowledge the primary's transactions, or stop that.
 
-    On: the replica syncs every transaction to disk before it acknowledges it. Off: the replica neither syncs nor
-    acknowledges, and receives several times as fast."""
+    On: the replica syncs every transaction to disk before it acknowledges it, until SyncRelayLog changes that.
+    Off: the replica neither syncs nor acknowledges."""
 
     on: bool
 
@@ -273,6 +285,7 @@ OPENING = (  # the actions that allow writes, replication or acknowledgements
     StartReceiver,
     PointTo,
     DiscardRelayLog,
+    CaughtUp,
     SetAcknowledging,
     BecomeSource,
     EnableWrites,
@@ -300,6 +313,8 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     AskPrimary: "read the primary's GTID set",
     PointTo: "connect replication to the primary",
     DiscardRelayLog: "discard the relay log",
+    SyncRelayLog: "change how the relay log is synced",
+    CaughtUp: "record that it has caught up",
     ClearDelay: "remove SOURCE_DELAY",
     SetAcknowledging: "configure semi-sync for a replica",
     BecomeSource: "configure semi-sync for a primary",

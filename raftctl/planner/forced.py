@@ -68,6 +68,11 @@ class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
         return self.facts.report.unfit if self.facts else ""
 
     @property
+    def forgot(self) -> bool:
+        """Whether this member may have lost writes that it acknowledged from memory (rule R13)."""
+        return self.facts is not None and self.facts.report.forgot
+
+    @property
     def is_up(self) -> bool:
         """Whether the controller, SSH and mysqld (if the member has one) all answered."""
         is_witness = self.facts is not None and self.facts.report.mysql is None
@@ -173,6 +178,7 @@ def judge_force(
     if refusals:
         return refusals
     known = _known(newest, probes, survivors)
+    losses = _losses(rules, newest, chosen, held, known, forgetful=[m for m in held if data[m].forgot])
     # An excluded member may have a higher incarnation, if somebody ran `force-members` with other survivors.
     latest = max(found.facts.state.incarnation for found in probes.values() if found.facts)
     return ForcePlan(
@@ -186,7 +192,7 @@ def judge_force(
         target=chosen,
         certificate=held[chosen],
         lost=known - held[chosen],
-        losses=(*_losses(rules, newest, chosen, held, known), *_damages(chosen, damaged), *_unfitness(chosen, unfit)),
+        losses=(*losses, *_damages(chosen, damaged), *_unfitness(chosen, unfit)),
     )
 
 
@@ -388,7 +394,13 @@ def _known(state: ClusterState, probes: Mapping[str, SurvivorProbe], survivors: 
 
 
 def _losses(
-    rules: ForceRules, state: ClusterState, target: str, held: Mapping[str, GTIDSet], known: GTIDSet
+    rules: ForceRules,
+    state: ClusterState,
+    target: str,
+    held: Mapping[str, GTIDSet],
+    known: GTIDSet,
+    *,
+    forgetful: Collection[str],
 ) -> Iterable[str]:
     if missing := known - held[target]:
         yield f"{target} lacks {missing.count()} transactions that are known to have existed: {missing}"
@@ -397,18 +409,22 @@ def _losses(
             yield f"{other} has {alone.count()} transactions that {target} lacks. {other} is rebuilt without them"
     primary = state.primary or state.previous_primary
     reporters = [m for m in state.sync_set if m in held and m != primary and not state.lost_data(m, held[m])]
+    testifying = [m for m in reporters if m not in forgetful]
     if target == primary and state.required_gtids <= held[target]:
         yield (
             f"{target} was the last known primary and has every write that it acknowledged. "
             "If another member became the primary later, that member's writes are lost"
         )
     elif (
-        rules.proves_all_acknowledged(state, reporters)
+        rules.proves_all_acknowledged(state, testifying)
         and target in reporters
         and state.required_gtids <= held[target]  # older acknowledged writes may have been only on the primary
         and all(held[m] <= held[target] for m in reporters)
     ):
         yield f"the survivors have every write that {primary} acknowledged. Writes on any newer primary are lost"
+    elif rules.proves_all_acknowledged(state, reporters) and len(testifying) < len(reporters):
+        names = ", ".join(m for m in reporters if m in forgetful)
+        yield f"writes that {primary} acknowledged may be lost: about the last second before {names} lost power"
     else:
         yield f"writes that {primary} acknowledged may be lost, and their number is unknown"
 

@@ -85,6 +85,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     started_read_only: bool = False  # mysqld has started, but not answered yet
     fitness: Fitness = Fitness()
     rebuildable: bool = False
+    unsynced: bool = False
+    forgot: bool = False
 
     killed: bool = False
     rebuilding: bool = False
@@ -138,6 +140,8 @@ class Memory:
 
         The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
         self.proofs = self.proofs.in_session(probe.session)
+        if known.forgot and not self.report.forgot:  # a failed fsync can cause this while mysqld runs
+            self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
         seen, self._is_starting = probe.observation, known.started_read_only
@@ -216,6 +220,8 @@ class Memory:
             password_in_use=known.password_in_use,
             unfit=bool(known.fitness.unfit),
             rebuildable=known.rebuildable,
+            unsynced=known.unsynced,
+            forgot=known.forgot,
         )
 
     def _make_report(
@@ -244,6 +250,8 @@ class Memory:
             mysql=self._facts(state, probe, plan, known),
             note=self._note(plan, known),
             fitness=known.fitness,
+            unsynced=known.unsynced,
+            forgot=known.forgot,
         )
 
     def _note(self, plan: LocalPlan, known: Circumstances) -> str:

@@ -53,7 +53,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     `errant`: transactions that somebody wrote to this server while it was a replica. The operator decides about them.
     `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
     `password_in_use`: replication uses the current password, and also the current CA file.
-    `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing."""
+    `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing.
+    `unsynced`, `forgot`: as in the member's report."""
 
     confirmed: bool
     lease_valid: bool
@@ -77,6 +78,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     password_in_use: bool = True
     unfit: bool = False
     rebuildable: bool = False
+    unsynced: bool = False
+    forgot: bool = False
 
     # Only in a MySQL group (`planner.group.memory`)
     group_error: str = ""  # the last error of a member that is not ONLINE

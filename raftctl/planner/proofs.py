@@ -16,6 +16,7 @@ from raftctl.planner.actions import (
     AskPrimary,
     BecomeSource,
     CheckAccounts,
+    DiscardRelayLog,
     FoundGroup,
     JoinGroup,
     KeepAccounts,
@@ -47,6 +48,7 @@ class Proofs(msgspec.Struct, frozen=True):
     accounts: int | None = None  # the replication accounts match this version of the member list
     asked_epoch: int = 0  # the epoch in which AskPrimary last succeeded
     primary_executed: GTIDSet | None = None  # the GTIDs that AskPrimary returned; None after joining a MySQL group
+    relay_log_replaced: bool = False  # the relay log has only what this mysqld process has received
 
     def in_session(self, session: int) -> Proofs:
         """Return `self` if `session` is the same connection to mysqld, else empty proofs."""
@@ -70,6 +72,8 @@ class Proofs(msgspec.Struct, frozen=True):
             case AskPrimary():
                 assert isinstance(answer, GTIDSet)
                 return replace(self, asked_epoch=epoch, primary_executed=answer, receiver_epoch=0)
+            case DiscardRelayLog():
+                return replace(self, relay_log_replaced=True)
             case LockAccounts(members):
                 return replace(self, locked=members)
             case KeepAccounts(member_list):

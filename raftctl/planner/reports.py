@@ -163,6 +163,8 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.has_outside_acks,
         report.note,
         report.unfit,
+        report.unsynced,
+        report.forgot,
         mysql.state,
         mysql.errant,
         mysql.harmless,

@@ -17,8 +17,10 @@ from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, authority_name
+from raftctl.controller.mysqld.unsynced import UnsyncedRelayLog
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import MySQLError
+from raftctl.hosts.boot import boot_id
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
@@ -86,6 +88,7 @@ class ActionExecutor:
         self._conn: Connection | None = None
         self._group = GroupActions(context, authorities)
         self.group_record = self._group.record
+        self.unsynced = UnsyncedRelayLog(context.directory, boot=boot_id())
         self._login = Remembered(context.directory / _SOURCE_LOGIN)
         self._limits = Remembered(context.directory / "limits-lifted")
         self._accounts = Remembered(context.directory / _ACCOUNTS_MADE)
@@ -137,7 +140,12 @@ class ActionExecutor:
             case do.ForgetSource():
                 replication.forget_source(conn, timeout=seconds)
             case do.DiscardRelayLog():
+                self._login.forget()  # RESET REPLICA also resets the heartbeat period: a PointTo must follow
                 replication.discard_relay_log(conn, timeout=seconds)
+            case do.SyncRelayLog(each_event):
+                (self.unsynced.end if each_event else self.unsynced.begin)(conn, timeout=seconds)
+            case do.CaughtUp():
+                self.unsynced.caught_up()
             case do.ClearDelay():
                 replication.clear_delay(conn, timeout=seconds)
             case do.PointTo(primary, keeps_relay_log):

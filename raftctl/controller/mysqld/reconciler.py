@@ -53,6 +53,7 @@ from raftctl.planner.reports import news
 logger = logging.getLogger(__name__)
 
 COMMIT_SECONDS: Final = 2.0
+LEAVE_SECONDS: Final = 3.0
 # After these, pause before the next probe.
 _REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.EndTransactions)
 
@@ -230,6 +231,21 @@ class MysqldReconciler:
             if not acted:
                 await wait_for(self._wake, self._memory.rest_seconds(self._log.state, self._context.clock()))
 
+    async def keep_relay_log_synced(self) -> None:
+        await self._executor.unsynced.keep_synced(lambda: self._last.observation)
+
+    async def leave(self) -> None:
+        """Before the controller stops: if mysqld has stopped, sync its relay log. The host may shut down next."""
+        if not self._executor.unsynced.is_marked:
+            return
+        try:
+            async with asyncio.timeout(LEAVE_SECONDS):
+                if (await self._probe())[0].state is MySQLState.DOWN:
+                    sync = partial(self._executor.unsynced.mysqld_stopped, timeout=LEAVE_SECONDS)
+                    await asyncio.get_running_loop().run_in_executor(self._acting, sync)
+        except (MySQLError, OSError) as error:
+            logger.warning("after a reboot, this member must catch up before it counts: %s", str(error) or "timeout")
+
     def poke(self) -> None:
         """Probe again now."""
         self._wake.set()
@@ -268,6 +284,8 @@ class MysqldReconciler:
             findings=self.harmless.findings(probe.observation),
             fitness=self.fitness.observed(probe, self._log.state, confirmed=known.confirmed),
             rebuildable=self.fitness.is_rebuildable,
+            unsynced=self._executor.unsynced.is_marked,
+            forgot=self._executor.unsynced.forgot,
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
             disk_waits_seconds=self._disk_waits,
@@ -445,6 +463,10 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
             return Event.REJOINED, f"follows {source}; no rebuild"
         case do.ClearDelay(seconds):
             return Event.DELAY_REMOVED, f"SOURCE_DELAY was {seconds} s: only a member with the role async keeps a delay"
+        case do.DiscardRelayLog():
+            return Event.RELAY_LOG_DISCARDED, "it receives again what it had not applied"
+        case do.CaughtUp():
+            return Event.CAUGHT_UP, "its host had lost power; it has all acknowledged writes again"
         case do.EnableWrites():
             return Event.OPENED, ""
         case do.KeepSettings():

@@ -9,7 +9,9 @@ from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.forced import continue_without
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync.forgetting import has_forgotten
 from raftctl.planner.semi_sync.lost_writes import lost_writes
 from raftctl.planner.semi_sync.replica import DIVERGED
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
@@ -198,6 +200,13 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         have = f"only {len(up)}" if up else "none"
         text = f"a safe failover needs {max(needed, 1)} of the semi-sync replicas, but {have} can be reached"
         return Refusal(Reason.TOO_FEW_REPLICAS, text)
+    forgetful = [report.member for report in up if has_forgotten(state, report)]
+    if forgetful and len(up) - len(forgetful) < max(needed, 1):
+        text = (
+            f"{', '.join(forgetful)} lost power after acknowledging from memory, so only {state.primary} surely has "
+            f"the writes of the second before. Start {state.primary} to lose nothing"
+        )
+        return Refusal(Reason.PRIMARY_ALONE, text + continue_without(state, view, (state.primary,)))
     if not any(state.required_gtids <= report.on_disk for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)

@@ -28,6 +28,7 @@ from raftctl.planner.explanation import (
 )
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.failover import choose, consider_failover, eligibility
+from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import BEHIND_SECONDS, ClusterView, receives
 
@@ -220,7 +221,8 @@ def _promotion(
 
 def _candidates(state: ClusterState, view: ClusterView) -> list[Candidate]:
     pool = {m: seen.report for m, seen in view.members.items() if m in state.sync_set and view.up(state, m)}
-    judged = eligibility(state, view, pool)
+    forgotten = {refusal.member: refusal for refusal in why_forgotten(state, pool.values())}
+    judged = eligibility(state, view, {m: report for m, report in pool.items() if m not in forgotten}) | forgotten
     found = []
     for member in state.data_members:
         if member != state.previous_primary:
@@ -259,6 +261,8 @@ def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one:
     if not one.eligible and one.reason != Reason.MISSING_TRANSACTIONS:  # it gets these from the new primary
         return one.text
     if one.name not in chosen.sync_set:
+        if not one.eligible and view.members[one.name].report.forgot:
+            return one.text
         return f"{one.name} has transactions that {chosen.target} lacks"
     if slow := why_not_ready(view.members[one.name].report):
         return slow.text

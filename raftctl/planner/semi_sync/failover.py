@@ -27,6 +27,7 @@ from raftctl.planner.semi_sync.diagnosis import (
     is_far_behind,
     silence_seconds,
 )
+from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
 from raftctl.planner.semi_sync.sync_set import is_to_go
 from raftctl.planner.stalls import HANGING_SECONDS
 from raftctl.planner.view import ClusterView
@@ -161,6 +162,10 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
     return refusals
 
 
+def _testifying(state: ClusterState, fenced: dict[str, MemberReport]) -> dict[str, MemberReport]:
+    return {m: report for m, report in fenced.items() if not has_forgotten(state, report)}
+
+
 def _wait_for_more(
     state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport], made: Promote
 ) -> list[Refusal] | None:
@@ -230,11 +235,11 @@ def _proofs(
     """Return the proofs that a promotion is safe now, each with its candidates (rule R3).
 
     There are three proofs, in the order of preference:
-    1. Enough replicas are fenced. One of them then has every acknowledged write.
+    1. Enough replicas are fenced that have not forgotten (rule R13). One of them then has every acknowledged write.
     2. The previous primary is fenced, and has reported its transactions.
     3. With `durability: async`, a majority is fenced and the previous primary's lease has expired."""
     proofs = []
-    replicas = {m: r for m, r in fenced.items() if m != state.previous_primary}
+    replicas = {m: r for m, r in _testifying(state, fenced).items() if m != state.previous_primary}
     if (
         state.required_acks > 0
         and len(replicas) >= max(state.fence_quorum(), 1)
@@ -295,6 +300,8 @@ def _ineligible(
             f"{member} lacks {missing.count()} transactions that another member has",
             member,
         )
+    if not report.holds <= _executed(report) and (forgotten := why_forgotten(state, (report,))):
+        return forgotten[0]  # its relay log may be torn
     if view.up(state, member) is None:
         return Refusal(Reason.NOT_REPORTING, f"{member} does not answer any more", member)
     if cannot_apply(report):
@@ -319,13 +326,13 @@ def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, int
 
 
 def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]) -> list[Refusal]:
-    if len(fenced) >= state.fence_quorum() and (state.required_acks == 0 or _outsiders_may_ack(state, view)):
+    count = len(_testifying(state, fenced))
+    if count >= state.fence_quorum() and (state.required_acks == 0 or _outsiders_may_ack(state, view)):
         how = "may commit with an outsider's acknowledgement" if state.required_acks else "can commit without replicas"
         why = f"{state.previous_primary} {how}, so failover waits until its lease ends"
         return [Refusal(Reason.LEASE_NOT_EXPIRED, why, state.previous_primary)]
-    refusals = [
-        Refusal(Reason.TOO_FEW_FENCED, f"too few members are fenced for a safe promotion: {len(fenced)} so far")
-    ]
+    refusals = [Refusal(Reason.TOO_FEW_FENCED, f"too few members are fenced for a safe promotion: {count} so far")]
+    refusals += why_forgotten(state, fenced.values())
     for m in state.sync_set:
         if m in fenced:
             continue

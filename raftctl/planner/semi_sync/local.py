@@ -24,7 +24,7 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return plan_primary(state, seen, context)
     if not state.primary:
         was_primary = state.previous_primary == me
-        return plan_demotion(state, seen, context) if was_primary else plan_standby(state, seen, context)
+        return plan_demotion(state, seen, context) if was_primary else plan_standby(state, me, seen, context)
     return plan_replica(state, me, seen, context)
 
 

@@ -9,6 +9,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.actions import (
     Action,
     BecomeSource,
+    CaughtUp,
     ClearDelay,
     DisableOfflineMode,
     DisconnectReaders,
@@ -28,6 +29,7 @@ from raftctl.planner.actions import (
     WaitApplied,
 )
 from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.semi_sync.forgetting import sync_for_good
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,
     free_applier,
@@ -141,7 +143,7 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
 
 
 def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
-    """Clean up a new primary: remove its replication channel and its semi-sync replica setting.
+    """Clean up a new primary: remove its replication channel, its semi-sync replica setting and its mark (R13).
 
     The cleanup keeps the disk busy and would delay the first write. So it waits until the first write is acknowledged.
     If no client writes, it runs after one second."""
@@ -150,7 +152,8 @@ def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: L
     if state.phase is not Phase.STEADY or not seen.writable or first_write:
         return ()
     forget = (ForgetSource(),) if seen.channel is not None else ()
-    return (*forget, SetAcknowledging(on=False)) if seen.semi_sync.replica_enabled else forget
+    silence = (SetAcknowledging(on=False),) if seen.semi_sync.replica_enabled else ()
+    return (*forget, *silence, *((CaughtUp(),) if context.forgot else sync_for_good(context)))
 
 
 def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:

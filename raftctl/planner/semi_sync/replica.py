@@ -27,6 +27,7 @@ from raftctl.planner.actions import (
     WaitApplied,
 )
 from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.semi_sync.forgetting import catch_up, keep_syncing, replace_relay_log, sync_for_good
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,
     free_applier,
@@ -40,17 +41,22 @@ READING_ERRORS = frozenset({1236, 13114})
 # The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
 # exists already; a foreign key fails; a type does not fit.
 DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
+# The applier cannot read the relay log (ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients).
+TORN = frozenset({13121, 1594})
 INCOMPLETE = "a CLONE did not finish"
 
 
-def plan_standby(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Return the actions for a replica while there is no primary.
 
     In a failover it stops receiving, so that it cannot acknowledge (rule R3). In a switchover it keeps receiving."""
     if seen.accepts_writes:
         return LocalPlan((Fence("writable without being the primary"),), note="is being fenced")
     if state.phase is Phase.SWITCHOVER:
-        return LocalPlan(note=f"waits for {state.target} to take over")
+        # The target must keep what it is promoted with, even if it loses power before it has applied that.
+        return LocalPlan(
+            sync_for_good(context) if me == state.target else (), note=f"waits for {state.target} to take over"
+        )
     actions: tuple[Action, ...] = ()
     receiving = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
     if receiving or context.proofs.stopped_epoch != state.epoch:
@@ -92,10 +98,24 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     acknowledging = me in state.sync_set and state.source_acks > 0 and not context.unfit
-    if not seen.semi_sync.replica_enabled == seen.relay_log_synced == acknowledging:
+    if context.forgot and not context.incomplete and (replacing := replace_relay_log(state, me, seen, context)):
+        return replacing
+    if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
         return LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
+    syncing = keep_syncing(state, seen, context) if acknowledging else ()
+    if syncing and not (seen.relay_log_synced and state.settings.acknowledge_from == "memory"):
+        return LocalPlan(syncing)
+    plan = _follow(state, me, seen, context)
+    if seen.channel is None or seen.channel.receiver is not ReceiverState.ON or StopReceiver() in plan.actions:
+        return plan  # what only makes it faster waits until it receives
+    return msgspec.structs.replace(plan, actions=syncing + catch_up(state, seen, context) + plan.actions)
+
+
+def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Plan to replicate from the right source, after a rebuild if that is needed."""
     is_new = me in state.joining and me not in state.sync_set
-    if context.incomplete or (has_lost_its_data(state, me, seen) and not is_new):
+    is_lost = _was_reset(state, seen) if context.forgot else has_lost_its_data(state, me, seen)
+    if context.incomplete or (is_lost and not is_new):
         earlier = state.required_gtids & seen.gtid_executed
         lost = "its data were reset to an older state" if earlier else "its data are gone"
         why = INCOMPLETE if context.incomplete else lost
@@ -110,6 +130,8 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
     if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
         return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
+    if seen.channel is not None and not seen.channel.applier_running and seen.channel.applier_error_code in TORN:
+        return _discard_torn(state, me, seen, seen.channel)
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
     # were later removed from the primary. So it first compares its GTIDs with the primary's.
     compared = me in state.sync_set or _is_compared(state, seen, context)
@@ -118,6 +140,16 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if not context.password_in_use:
         return _change_login(state, me, seen, context)
     return _receive(state, me, seen, context)
+
+
+def _discard_torn(state: ClusterState, me: str, seen: MySQLObservation, channel: Channel) -> LocalPlan:
+    """Discard a relay log that the applier cannot read, as soon as no failover counts on what is left in it."""
+    why = "its relay log cannot be read"
+    if channel.receiver is not ReceiverState.OFF:
+        return LocalPlan((StopReceiver(),), note=why)
+    if me in state.sync_set and not seen.gtid_received <= seen.gtid_executed:
+        return LocalPlan(note=f"must leave the sync set: {why}", needs_rebuild=why)
+    return LocalPlan((DiscardRelayLog(),), note=why)
 
 
 def _is_compared(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:

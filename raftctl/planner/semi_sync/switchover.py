@@ -15,11 +15,13 @@ from raftctl.cluster.commands import (
 )
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.harmless import dispensable
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
+from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 
@@ -128,7 +130,7 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
     if said := report.damage:
         return Refusal(Reason.DAMAGED_DATA, f"InnoDB of {member} reports damaged data: {said}", member)
-    return _not_following(report)
+    return next(iter(why_forgotten(state, (report,))), None) or _not_following(report)
 
 
 def _not_following(report: MemberReport) -> Refusal | None:
@@ -192,14 +194,14 @@ def advance_switchover(
     final = view.report(state, previous)
     if final is None or final.fenced_epoch != state.epoch:
         return _wait(state, view, Refusal(Reason.NOT_FENCED, f"{previous} is still finishing its writes", previous))
-    if report is None or not final.holds <= report.on_disk:
+    if report is None or not final.holds <= _durable(report):
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)
         )
     return Promote(
         based_on=state.version,
         target=target,
-        certificate=report.on_disk - dispensable(state, (final, report)),
+        certificate=_durable(report) - dispensable(state, (final, report)),
         sync_set=state.sync_set,
         required_acks=wanted_acks(state, state.sync_set),
         locked=state.locked,
@@ -207,6 +209,11 @@ def advance_switchover(
         reporters=(previous, target),
         why=f"{previous} is read-only and {target} has all its transactions",
     )
+
+
+def _durable(report: MemberReport) -> GTIDSet:
+    """Return what the member keeps if it loses power (rule R13)."""
+    return report.observation.gtid_executed if report.unsynced and report.observation else report.on_disk
 
 
 def _wait(state: ClusterState, view: ClusterView, refusal: Refusal) -> AbortSwitchover | list[Refusal]:

@@ -246,8 +246,9 @@ def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list
     if source is None:
         return []
     everything = source.gtid_executed | source.gtid_owned
-    # The GTIDs of an unfit member prove nothing about its rows.
-    observations = {m: _on_disk(report) for m in members if (report := view.report(state, m)) and not report.unfit}
+    # The GTIDs of an unfit member prove nothing about its rows. One that has forgotten discards its relay log.
+    reports = [report for m in members if (report := view.report(state, m)) and not (report.unfit or report.forgot)]
+    observations = {report.member: _on_disk(report) for report in reports}
     # A member that does not acknowledge yet may not have synced its transactions to disk.
     return [m for m, o in observations.items() if o and o.semi_sync.replica_enabled and everything <= o.holds]
 

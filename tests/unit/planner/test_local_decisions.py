@@ -63,6 +63,9 @@ class Case(NamedTuple):
 LOOK_FOR_ACCOUNTS = do.CheckAccounts((("db1", ""), ("db2", ""), ("db3", "")))
 
 CASES = {
+    "a primary that has applied everything has forgotten nothing": Case(
+        STEADY, "db1", a_source(), (do.CaughtUp(),), a_context(unsynced=True, forgot=True)
+    ),
     # Replication that somebody has delayed.
     "a data member loses its delay": Case(
         STEADY, "db3", a_replica(by_hand=ByHand(delay_seconds=60)), (do.ClearDelay(60),)
@@ -447,7 +450,7 @@ CASES = {
     "a member of S acknowledges": Case(STEADY, "db2", a_replica(semi_sync=SILENT), (do.SetAcknowledging(on=True),)),
     "a member outside S does not acknowledge": Case(OUT, "db3", a_replica(), (do.SetAcknowledging(on=False),)),
     "a replica must not acknowledge transactions that are not on disk": Case(
-        STEADY, "db2", a_replica(relay_log_synced=False), (do.SetAcknowledging(on=True),)
+        STEADY, "db2", a_replica(relay_log_synced=False), (do.SyncRelayLog(each_event=True),)
     ),
     "a member outside S need not sync its relay log": Case(
         ADMITTED, "db3", a_replica(semi_sync=SILENT, relay_log_synced=True), (do.SetAcknowledging(on=False),)

@@ -1,0 +1,75 @@
+"""Rule R13: a replica that acknowledges from memory forgets when its host loses power.
+
+Its relay log may then lack acknowledged writes, or be torn. So its word does not count in a failover, until it has
+discarded that relay log and received from a primary all that the primary had."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.state import ClusterState
+from raftctl.planner.actions import Action, AskPrimary, CaughtUp, DiscardRelayLog, StopReceiver, SyncRelayLog
+from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.refusal import Reason, Refusal
+
+# --- the leader ---------------------------------------------------------------------------------------
+
+
+def has_forgotten(state: ClusterState, report: MemberReport) -> bool:
+    """Whether a failover must not rely on this member.
+
+    A primary has synced its relay log before its promotion. With `durability: async`, nothing was acknowledged."""
+    return report.forgot and not state.is_async and report.member != (state.primary or state.previous_primary)
+
+
+def why_forgotten(state: ClusterState, reports: Iterable[MemberReport]) -> list[Refusal]:
+    """Return a refusal for each of these members that has forgotten."""
+    names = [report.member for report in reports if has_forgotten(state, report)]
+    text = "lost power, and may have lost the writes that it acknowledged in the second before"
+    return [Refusal(Reason.MISSING_TRANSACTIONS, f"{name} {text}", name) for name in names]
+
+
+# --- the replica --------------------------------------------------------------------------------------
+
+
+def keep_syncing(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Return the action that makes a replica that acknowledges follow `acknowledge_from`."""
+    if state.settings.acknowledge_from == "memory":
+        return (SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
+    return sync_for_good(context) if seen.relay_log_synced else (SyncRelayLog(each_event=True),)
+
+
+def sync_for_good(context: LocalContext) -> tuple[Action, ...]:
+    """Return the action after which a loss of power takes nothing from this member."""
+    return (SyncRelayLog(each_event=True),) if context.unsynced and not context.forgot else ()
+
+
+def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Plan to discard a relay log that may be torn. Return None if that is done.
+
+    It may still have the last copy of a write. So it stays until a primary says that it has all of it."""
+    if context.proofs.relay_log_replaced:
+        return None
+    note = f"replaces its relay log with that of {state.primary}, because its host lost power"
+    if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
+        return LocalPlan((StopReceiver(),), note=note)
+    held = context.proofs.primary_executed
+    if held is None or context.proofs.receiver_epoch == state.epoch:
+        return LocalPlan((AskPrimary(state.primary),), note=note)
+    if me in state.sync_set and not seen.gtid_received - seen.gtid_executed <= held:
+        why = f"{me} has transactions that {state.primary} lost"
+        return LocalPlan(note=why, needs_rebuild=why)
+    return LocalPlan((DiscardRelayLog(),), note=note)
+
+
+def catch_up(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Return the action that ends the forgetting, as soon as this member has all that it may have acknowledged."""
+    if not (context.forgot and context.proofs.relay_log_replaced):
+        return ()
+    held = context.proofs.primary_executed
+    if held is not None and held | state.required_gtids <= seen.holds:
+        return (CaughtUp(),)
+    # Ask again now and then: the answer may name a commit that the primary has lost in a crash, unacknowledged.
+    return (AskPrimary(state.primary),) if held is None or context.accounts_due else ()

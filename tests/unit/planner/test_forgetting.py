@@ -1,0 +1,196 @@
+"""Rule R13: acknowledging from memory, and what follows when that memory is lost."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raftctl.cluster.commands import BeginFailover, Promote, Proof, ShrinkSyncSet
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import Phase, Settings
+from raftctl.planner import actions as do
+from raftctl.planner.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.outlook import outlook
+from raftctl.planner.refusal import Reason
+from raftctl.planner.semi_sync.failover import choose, consider_failover
+from raftctl.planner.semi_sync.forced import continues_by_itself
+from raftctl.planner.semi_sync.local import decide_local
+from raftctl.planner.semi_sync.switchover import advance_switchover, request_failover, request_switchover
+from raftctl.planner.semi_sync.sync_set import maintain
+from tests.support.planner_builders import (
+    a_change,
+    a_channel,
+    a_context,
+    a_replica,
+    a_report,
+    a_semi_sync,
+    a_source,
+    a_state,
+    a_view,
+    gtids,
+)
+
+replace = msgspec.structs.replace
+IN_MEMORY = Settings(acknowledge_from="memory")
+MEMORY, DISK = a_state(settings=IN_MEMORY), a_state()
+FAILOVER = a_change(Phase.FAILOVER, settings=IN_MEMORY)
+SWITCHOVER = a_change(Phase.SWITCHOVER, settings=IN_MEMORY, target="db2")
+OFF = a_channel(receiver="OFF")
+FORGOT = {"unsynced": True, "forgot": True}
+CLOSED = a_source(read_only=True, super_read_only=True)
+LOWER, RAISE = do.SyncRelayLog(each_event=False), do.SyncRelayLog(each_event=True)
+
+
+def answered(executed: str, **more) -> dict:
+    return {"asked_epoch": 1, "primary_executed": gtids(executed), **FORGOT, **more}
+
+
+def actions(state, seen, me="db2", **context):
+    return decide_local(state, me, seen, a_context(**context)).actions
+
+
+# --- a replica ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("state", "synced", "marked", "expected"),
+    [
+        (MEMORY, True, False, (LOWER,)),
+        (MEMORY, True, True, (LOWER,)),  # mysqld has restarted
+        (MEMORY, False, False, (LOWER,)),  # somebody has changed the variable, so the mark is missing
+        (MEMORY, False, True, ()),
+        (DISK, False, True, (RAISE,)),
+        (DISK, True, True, (RAISE,)),  # what it acknowledged earlier is not known to be synced
+        (DISK, True, False, ()),
+    ],
+)
+def test_a_replica_follows_the_setting(state, synced, marked, expected):
+    assert actions(state, a_replica(relay_log_synced=synced), unsynced=marked) == expected
+
+
+def test_a_replica_begins_to_receive_before_it_stops_syncing():
+    assert actions(MEMORY, a_replica(channel=OFF)) == (do.StartReceiver(),)
+
+
+def test_a_relay_log_is_discarded_only_after_the_primary_has_answered():
+    seen = a_replica(received="A:1-110", channel=OFF)
+    assert actions(MEMORY, a_replica(), **FORGOT) == (do.StopReceiver(),)
+    assert actions(MEMORY, seen, **FORGOT) == (do.AskPrimary("db1"),)
+    assert actions(MEMORY, seen, **answered("A:1-110", receiver_epoch=1)) == (do.AskPrimary("db1"),)
+    assert actions(MEMORY, seen, **answered("A:1-110")) == (do.DiscardRelayLog(),)
+    assert do.DiscardRelayLog() not in actions(FAILOVER, seen, **answered("A:1-110"))
+
+
+def test_a_relay_log_with_writes_that_the_primary_lost_is_kept():
+    plan = decide_local(MEMORY, "db2", a_replica(received="A:1-110", channel=OFF), a_context(**answered("A:1-105")))
+    assert (plan.actions, bool(plan.needs_rebuild)) == ((), True)
+
+
+@pytest.mark.parametrize(("received", "expected"), [("A:1-109", ()), ("A:1-110", (do.CaughtUp(),))])
+def test_it_has_caught_up_when_it_holds_what_the_primary_had(received, expected):
+    seen = a_replica(received=received, relay_log_synced=False)
+    assert actions(MEMORY, seen, **answered("A:1-110", relay_log_replaced=True)) == expected
+
+
+def test_it_is_not_rebuilt_for_what_it_has_discarded():
+    state = replace(MEMORY, required_gtids=gtids("A:1-110"), held={"db2": gtids("A:1-110")})
+    assert actions(state, a_replica(channel=OFF), **answered("A:1-110", relay_log_replaced=True)) == (
+        do.StartReceiver(),
+    )
+
+
+def test_a_failed_sync_makes_it_replace_its_relay_log_again():
+    memory, probe = Memory("db2", 0.0), ProbeResult(1, a_replica(relay_log_synced=False))
+    memory.observed(MEMORY, probe, Circumstances(confirmed=True, unsynced=True), 0.0)
+    memory.done(do.AskPrimary("db1"), 1, 0.0, gtids("A:1-100"))
+    memory.done(do.DiscardRelayLog(), 1, 0.0)
+    plan = memory.observed(MEMORY, probe, Circumstances(confirmed=True, **FORGOT), 1.0)
+    assert (plan.actions, memory.report.forgot) == ((do.StopReceiver(),), True)
+
+
+@pytest.mark.parametrize(
+    ("in_sync_set", "received", "discards"),
+    [(True, "A:1-110", False), (True, "A:1-100", True), (False, "A:1-110", True)],
+)
+def test_an_unreadable_relay_log_is_discarded_when_no_failover_counts_on_it(in_sync_set, received, discards):
+    state = DISK if in_sync_set else a_state(sync_set=("db1", "db3"))
+    torn = a_channel(receiver="OFF", applier_running=False, applier_error_code=13121)
+    seen = a_replica(received=received, channel=torn, semi_sync=a_semi_sync(replica_enabled=in_sync_set))
+    plan = decide_local(state, "db2", seen, a_context())
+    assert (plan.actions, bool(plan.needs_rebuild)) == ((do.DiscardRelayLog(),) * discards, not discards)
+
+
+# --- the leader ---------------------------------------------------------------------------------------
+
+
+def dead_primary(state, *forgetful):
+    reports = [a_report(m, state=state, **FORGOT) for m in forgetful]
+    return a_view(state, reports=[a_report("db1", state=state, mysql=MySQLState.DOWN), *reports])
+
+
+def test_no_failover_begins_without_enough_members_that_remember():
+    assert isinstance(consider_failover(MEMORY, dead_primary(MEMORY)), BeginFailover)
+    view = dead_primary(MEMORY, "db3")
+    refusal = consider_failover(MEMORY, view)
+    assert refusal.reason is Reason.PRIMARY_ALONE
+    assert "`raftctl force-members db2 db3`" in refusal.text
+    assert [refusal.reason for refusal in request_failover(MEMORY, view, by="ann")] == [Reason.PRIMARY_ALONE]
+    assert not continues_by_itself(MEMORY, {m: view.members[m].report for m in ("db2", "db3")})
+
+
+def fenced(state, forgetful, *, missing=("db1",), seen=None):
+    reports = [
+        a_report(m, state=state, fenced=True, seen=CLOSED if m == "db1" else seen, **(FORGOT if m in forgetful else {}))
+        for m in state.sync_set
+    ]
+    return a_view(state, reports=reports, missing=missing)
+
+
+def test_a_failover_that_has_begun_waits_for_the_old_primary():
+    assert isinstance(choose(FAILOVER, fenced(FAILOVER, ())), Promote)
+    assert isinstance(choose(FAILOVER, fenced(FAILOVER, ("db3",))), list)
+    unapplied = a_replica(executed="A:1-90", received="A:1-100", channel=OFF)
+    made = choose(FAILOVER, fenced(FAILOVER, ("db1", "db2", "db3"), missing=(), seen=unapplied))
+    assert (made.target, made.proof, made.sync_set) == ("db1", Proof.PRIMARY_FENCED, ("db1", "db2", "db3"))
+
+
+def test_five_members_fail_over_without_the_one_that_forgot():
+    state = a_change(Phase.FAILOVER, data=5, settings=IN_MEMORY, required_acks=2, source_acks=2)
+    made = choose(state, fenced(state, ("db2",)))
+    assert (made.target, made.sync_set) == ("db3", ("db3", "db4", "db5"))
+    assert isinstance(choose(state, fenced(state, ("db2", "db3"))), list)
+
+
+def test_async_durability_waits_for_nobody():
+    state = a_state(settings=replace(IN_MEMORY, durability="async"), required_acks=0, source_acks=0)
+    assert isinstance(consider_failover(state, dead_primary(state, "db2", "db3")), BeginFailover)
+
+
+def test_status_tolerates_no_failure_meanwhile():
+    assert outlook(MEMORY, a_view(MEMORY)).failures_tolerated == 1
+    found = outlook(MEMORY, a_view(MEMORY, reports=[a_report("db3", state=MEMORY, **FORGOT)]))
+    assert (found.failures_tolerated, list(found.single_points)) == (0, ["db1"])
+
+
+def test_a_member_leaves_the_sync_set_only_if_one_that_remembers_has_its_writes():
+    state = replace(MEMORY, locked=("db3",))
+    primary = a_report("db1", state=state, locked=("db3",))
+    assert isinstance(maintain(state, a_view(state, reports=[primary], missing=("db3",))), ShrinkSyncSet)
+    forgetful = a_report("db2", state=state, **FORGOT)
+    assert maintain(state, a_view(state, reports=[primary, forgetful], missing=("db3",))) is None
+
+
+def test_a_switchover_passes_over_a_member_that_forgot():
+    view = a_view(MEMORY, reports=[a_report("db2", state=MEMORY, **FORGOT)])
+    assert request_switchover(MEMORY, view, by="ann").target == "db3"
+
+
+def test_the_target_of_a_switchover_has_everything_on_disk():
+    seen = a_replica(executed="A:1-90", received="A:1-100", relay_log_synced=False)
+    assert actions(SWITCHOVER, seen, unsynced=True) == (RAISE,)
+    assert actions(SWITCHOVER, seen, "db3", unsynced=True) == ()
+    final = a_report("db1", state=SWITCHOVER, seen=CLOSED, fenced=True)
+    for unsynced in (True, False):
+        target = a_report("db2", state=SWITCHOVER, seen=seen, unsynced=unsynced)
+        step = advance_switchover(SWITCHOVER, a_view(SWITCHOVER, reports=[final, target], version_seconds=0.1))
+        assert isinstance(step, Promote) != unsynced
