@@ -118,7 +118,7 @@ class Memory:
         self._lock_wait = False  # the last action timed out waiting for a lock
         self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
         self._is_starting = False
-        self._accounts_at = now
+        self._accounts_at = self._epoch_at = now
         self._opened_at = float("-inf")
         self._pace = Pace()
         self._backoff = ActionBackoff()
@@ -144,6 +144,7 @@ class Memory:
             self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
+            self._epoch_at = now
         seen, self._is_starting = probe.observation, known.started_read_only
         if seen is not None:
             seen = self.outside_acks.note(state, seen, known.reports, now)
@@ -220,6 +221,7 @@ class Memory:
             password_in_use=known.password_in_use,
             unfit=bool(known.fitness.unfit),
             rebuildable=known.rebuildable,
+            epoch_seconds=now - self._epoch_at,
             unsynced=known.unsynced,
             forgot=known.forgot,
         )
@@ -322,7 +324,8 @@ class Memory:
             return True
         is_closed_primary = state.primary == self._me and not (seen and seen.writable)
         behind = self._planned[self._planned.index(action) + 1 :] if action in self._planned else ()
-        awaited = state.phase is not Phase.STEADY or is_closed_primary or any(map(closes, behind))
+        is_missed = self.report.forgot and self._me in state.sync_set  # after a blackout, writes wait for this member
+        awaited = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
         return self._backoff.is_due(action, now, awaited=awaited)
 
     def begins(self, action: Action, now: float) -> None:

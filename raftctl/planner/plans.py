@@ -54,6 +54,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
     `password_in_use`: replication uses the current password, and also the current CA file.
     `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing.
+    `epoch_seconds`: how long this controller has known the present epoch.
     `unsynced`, `forgot`: as in the member's report."""
 
     confirmed: bool
@@ -78,6 +79,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     password_in_use: bool = True
     unfit: bool = False
     rebuildable: bool = False
+    epoch_seconds: float = 0.0
     unsynced: bool = False
     forgot: bool = False
 

@@ -22,6 +22,7 @@ from raftctl.planner.actions import (
     KeepAccounts,
     LeaveGroup,
     LockAccounts,
+    StartApplier,
     StartReceiver,
     StopReceiver,
     StopWriting,
@@ -49,6 +50,7 @@ class Proofs(msgspec.Struct, frozen=True):
     asked_epoch: int = 0  # the epoch in which AskPrimary last succeeded
     primary_executed: GTIDSet | None = None  # the GTIDs that AskPrimary returned; None after joining a MySQL group
     relay_log_replaced: bool = False  # the relay log has only what this mysqld process has received
+    start_failed: bool = False  # the last START REPLICA has failed
 
     def in_session(self, session: int) -> Proofs:
         """Return `self` if `session` is the same connection to mysqld, else empty proofs."""
@@ -66,14 +68,16 @@ class Proofs(msgspec.Struct, frozen=True):
             case StopReceiver() | StopWriting() | LeaveGroup(kill=False):
                 return replace(self, stopped_epoch=epoch)
             case StartReceiver():
-                return replace(self, receiver_epoch=epoch)
+                return replace(self, receiver_epoch=epoch, start_failed=False)
+            case StartApplier():
+                return replace(self, start_failed=False)
             case FoundGroup() | JoinGroup():
                 return replace(self, stopped_epoch=0, primary_executed=None)
             case AskPrimary():
                 assert isinstance(answer, GTIDSet)
                 return replace(self, asked_epoch=epoch, primary_executed=answer, receiver_epoch=0)
             case DiscardRelayLog():
-                return replace(self, relay_log_replaced=True)
+                return replace(self, relay_log_replaced=True, start_failed=False)
             case LockAccounts(members):
                 return replace(self, locked=members)
             case KeepAccounts(member_list):
@@ -95,6 +99,10 @@ class Proofs(msgspec.Struct, frozen=True):
             case FoundGroup() | JoinGroup():  # mysqld may still be joining
                 return replace(self, stopped_epoch=0, primary_executed=None)
             case StartReceiver():  # the receiver may have started anyway, which makes `primary_executed` outdated
-                return replace(self, primary_executed=None)
+                return replace(self, primary_executed=None, start_failed=True)
+            case StartApplier():
+                return replace(self, start_failed=True)
+            case DiscardRelayLog():  # the next START REPLICA may succeed without it
+                return replace(self, start_failed=False)
             case _:
                 return self

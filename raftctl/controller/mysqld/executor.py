@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import logging
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -63,6 +63,14 @@ CLONE_SECONDS: Final = 24 * 3600.0
 _SOURCE_LOGIN: Final = "source-login"
 _ACCOUNTS_MADE: Final = "accounts-made"
 _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group, one file has the CAs of all members
+# These end sessions or statements that are in the way, and return their users.
+_FREEING: Final[Mapping[type[do.Action], Callable[..., Iterable[str]]]] = {
+    do.FreeGTIDs: blockers.free_gtids,
+    do.FreeApplier: blockers.free_applier,
+    do.FreeAccounts: blockers.free_accounts,
+    do.FreeWriters: blockers.free_writers,
+    do.EndQueries: blockers.end_queries,
+}
 
 
 class ActionExecutor:
@@ -98,30 +106,25 @@ class ActionExecutor:
         """Run `action` and verify its effect. Raises MySQLError, HostError.
 
         Do not pass AskPrimary or Fence. For LeaveGroup, pass the cluster's `epoch` from the time of planning."""
-        if isinstance(action, do.FlushPendingAcks):
-            self._flush_pending_acks()
-            return None
-        if isinstance(action, do.CommitEmpty):
-            self._commit_empty(action)
-            return None
-        if isinstance(action, do.LeaveGroup) and action.kill:  # before _open(): mysqld may not accept connections
-            self._kill(epoch)
-            return None
-        conn, seconds = self._open(), STATEMENT_SECONDS
         match action:
-            case do.KeepSettings(_, changed, persisted):
-                kept_settings.restore(conn, changed, persisted, timeout=seconds)
+            case do.FlushPendingAcks():
+                self._flush_pending_acks()
+            case do.CommitEmpty():
+                self._commit_empty(action)
+            case do.LeaveGroup(kill=True):  # without _open(): mysqld may not accept connections
+                self._kill(epoch)
+            case _ if type(action) in _FREEING:
+                return tuple(_FREEING[type(action)](self._open(), timeout=STATEMENT_SECONDS))
+            case _:
+                with self.unsynced.noticing_errors():
+                    return self._as_replica(self._open(), action)
+        return None
+
+    def _as_replica(self, conn: Connection, action: do.Action) -> Answer:
+        seconds = STATEMENT_SECONDS
+        match action:
             case do.StopReceiver():
                 replication.stop_receiver(conn, spare=self._spare(), timeout=seconds)
-            case do.StopWriting():
-                # An abandoned session of this controller may still have sent a statement that enables writes.
-                end_own_sessions(conn, spare=self._spare(), timeout=seconds)
-                fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS)
-            case do.FreeGTIDs():
-                return tuple(blockers.free_gtids(conn, timeout=seconds))
-            case do.SourceOff():
-                blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
-                semisync.source_off_if_idle(conn, timeout=seconds)
             case do.StartReceiver():
                 replication.start_receiver(conn, timeout=seconds)
             case do.StartApplier():
@@ -129,14 +132,6 @@ class ActionExecutor:
             case do.WaitApplied():
                 left = replication.unapplied(conn)
                 return None if replication.wait_applied(conn, left, timeout=APPLY_SLICE_SECONDS) else left
-            case do.FreeApplier():
-                return tuple(blockers.free_applier(conn, timeout=seconds))
-            case do.FreeAccounts():
-                return tuple(blockers.free_accounts(conn, timeout=seconds))
-            case do.FreeWriters():
-                return tuple(blockers.free_writers(conn, timeout=seconds))
-            case do.EndQueries():
-                return tuple(blockers.end_queries(conn, timeout=seconds))
             case do.ForgetSource():
                 replication.forget_source(conn, timeout=seconds)
             case do.DiscardRelayLog():
@@ -157,6 +152,20 @@ class ActionExecutor:
                 self._rebuild(conn, self._source(action.donor))
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
+            case _:
+                return self._as_source(conn, action)
+        return None
+
+    def _as_source(self, conn: Connection, action: do.Action) -> Answer:
+        seconds = STATEMENT_SECONDS
+        match action:
+            case do.StopWriting():
+                # An abandoned session of this controller may still have sent a statement that enables writes.
+                end_own_sessions(conn, spare=self._spare(), timeout=seconds)
+                fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS)
+            case do.SourceOff():
+                blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
+                semisync.source_off_if_idle(conn, timeout=seconds)
             case do.BecomeSource(0):
                 semisync.stop_waiting(conn, timeout=seconds)
             case do.BecomeSource(acks):
@@ -166,6 +175,17 @@ class ActionExecutor:
             case do.DisconnectReaders(sessions):
                 for session in sessions:
                     kill(conn, session)
+            case do.EnableWrites(acks):
+                self._profile.enable_writes(conn, acks, seconds)
+            case _:
+                return self._in_any_role(conn, action)
+        return None
+
+    def _in_any_role(self, conn: Connection, action: do.Action) -> Answer:
+        seconds = STATEMENT_SECONDS
+        match action:
+            case do.KeepSettings(_, changed, persisted):
+                kept_settings.restore(conn, changed, persisted, timeout=seconds)
             case do.LockAccounts(members):
                 accounts.lock_exactly(conn, members, known=self._context.members().keys(), timeout=seconds)
                 if accounts.restricts_sessions(conn):  # a new primary cannot wait for the next CheckAccounts
@@ -181,8 +201,6 @@ class ActionExecutor:
                 return tuple(accounts.missing_accounts(conn, users, timeout=ACCOUNTS_SECONDS))
             case do.DisableOfflineMode():
                 fencing.set_online(conn)
-            case do.EnableWrites(acks):
-                self._profile.enable_writes(conn, acks, seconds)
             case do.GroupAction():
                 ended = self._group.carry_out(conn, action)
                 if isinstance(action, (do.FoundGroup, do.JoinGroup, do.UseGroupAccount)):

@@ -464,7 +464,7 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
         case do.ClearDelay(seconds):
             return Event.DELAY_REMOVED, f"SOURCE_DELAY was {seconds} s: only a member with the role async keeps a delay"
         case do.DiscardRelayLog():
-            return Event.RELAY_LOG_DISCARDED, "it receives again what it had not applied"
+            return Event.RELAY_LOG_DISCARDED, "it receives what it lacks from the primary"
         case do.CaughtUp():
             return Event.CAUGHT_UP, "its host had lost power; it has all acknowledged writes again"
         case do.EnableWrites():

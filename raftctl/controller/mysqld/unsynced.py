@@ -6,16 +6,16 @@ with `sync_relay_log = 1`, so a mark of an earlier boot is the one sign that ack
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller.process.tasks import rest
 from raftctl.errors import MySQLError
@@ -59,7 +59,8 @@ class UnsyncedRelayLog:
     def end(self, conn: Connection, *, timeout: float) -> None:
         """Let mysqld sync each event, and sync what it has received. Raises OSError, MySQLError."""
         relay_log.sync_each_event(conn, on=True, timeout=timeout)
-        self._sync(relay_log.locate(conn), timeout)
+        with self.noticing_errors():
+            relay_log.sync_relay_logs(conn, timeout=timeout)
         self._remove()
 
     def mysqld_stopped(self, *, timeout: float) -> None:
@@ -73,13 +74,14 @@ class UnsyncedRelayLog:
 
     async def keep_synced(self, observation: Callable[[], MySQLObservation | None]) -> None:
         """Sync the relay log every SYNC_SECONDS, unless it is known that nothing has arrived."""
-        synced: GTIDSet | None = None
-        failure = ""
+        synced: MySQLObservation | None = None  # the observation before the last sync
+        seen, failure = synced, ""
         while True:
             await rest(SYNC_SECONDS)
-            seen = observation()
-            received = seen.gtid_received if seen else None
-            if not self.is_marked or (received is not None and received == synced):
+            before, seen = seen, observation()
+            # While the controller is in a long action, it makes no new observation.
+            is_idle = seen and synced and seen is not before and seen.gtid_received == synced.gtid_received
+            if is_idle or not self.is_marked:
                 continue
             try:
                 await asyncio.to_thread(self._sync_marked, SYNC_SECONDS)
@@ -88,21 +90,24 @@ class UnsyncedRelayLog:
                     logger.warning("%s", error)
                 failure = str(error)
             else:
-                synced, failure = received, ""
+                synced, failure = seen, ""
 
     def _sync_marked(self, timeout: float) -> bool:
         mark = self._mark
         if mark is None or not mark.datadir:
             return False
-        self._sync(RelayLogs(Path(mark.datadir), mark.index, mark.owner), timeout)
+        with self.noticing_errors():
+            RelayLogs(Path(mark.datadir), mark.index, mark.owner).sync(timeout=timeout)
         return True
 
-    def _sync(self, logs: RelayLogs, timeout: float) -> None:
+    @contextlib.contextmanager
+    def noticing_errors(self) -> Iterator[None]:
+        """Put this around each sync of the relay log: Linux drops what it cannot write, and says so only once."""
         try:
-            logs.sync(timeout=timeout)
+            yield
         except MySQLError as error:
             if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO:
-                self._set_boot("")  # Linux drops what it could not write, and reports that only once
+                self._set_boot("")
             raise
 
     def _set_boot(self, boot: str) -> None:

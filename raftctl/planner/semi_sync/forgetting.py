@@ -9,10 +9,23 @@ from collections.abc import Iterable
 
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import ClusterState
-from raftctl.planner.actions import Action, AskPrimary, CaughtUp, DiscardRelayLog, StopReceiver, SyncRelayLog
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.actions import (
+    Action,
+    AskPrimary,
+    CaughtUp,
+    DiscardRelayLog,
+    StartApplier,
+    StopReceiver,
+    SyncRelayLog,
+    WaitApplied,
+)
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync.housekeeping import free_applier
+
+SWITCHOVER_SECONDS = 0.4  # a target that takes longer to apply what it received syncs it instead
+FAILOVER_SECONDS = 1.0  # most failovers are over by then, and none of them waits for a sync that is not needed
 
 # --- the leader ---------------------------------------------------------------------------------------
 
@@ -46,15 +59,33 @@ def sync_for_good(context: LocalContext) -> tuple[Action, ...]:
     return (SyncRelayLog(each_event=True),) if context.unsynced and not context.forgot else ()
 
 
+def secure_for_change(
+    state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext
+) -> tuple[Action, ...]:
+    """Return what keeps a replica's word valid if it loses power during a change of primary."""
+    if state.phase is Phase.FAILOVER:
+        return sync_for_good(context) if context.epoch_seconds >= FAILOVER_SECONDS else ()
+    if me != state.target or not context.unsynced or seen.gtid_received <= seen.gtid_executed:
+        return ()
+    return sync_for_good(context) if context.epoch_seconds >= SWITCHOVER_SECONDS else (WaitApplied(),)
+
+
 def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
     """Plan to discard a relay log that may be torn. Return None if that is done.
 
-    It may still have the last copy of a write. So it stays until a primary says that it has all of it."""
+    It may have the last copy of a write. So the member first applies what is readable, and what is left stays until a
+    primary says that it has all of it."""
     if context.proofs.relay_log_replaced:
         return None
-    note = f"replaces its relay log with that of {state.primary}, because its host lost power"
-    if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
+    channel, note = seen.channel, "replaces its relay log, because its host lost power"
+    if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=note)
+    has_work = not seen.gtid_received <= seen.gtid_executed and not seen.by_hand.delay_seconds
+    if has_work and channel is not None and not (channel.applier_error_code or context.proofs.start_failed):
+        start = () if channel.applier_running else (StartApplier(),)
+        return LocalPlan(
+            (*start, *free_applier(context), WaitApplied()), note=f"applies received transactions, and {note}"
+        )
     held = context.proofs.primary_executed
     if held is None or context.proofs.receiver_epoch == state.epoch:
         return LocalPlan((AskPrimary(state.primary),), note=note)

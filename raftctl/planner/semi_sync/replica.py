@@ -27,7 +27,13 @@ from raftctl.planner.actions import (
     WaitApplied,
 )
 from raftctl.planner.plans import LocalContext, LocalPlan
-from raftctl.planner.semi_sync.forgetting import catch_up, keep_syncing, replace_relay_log, sync_for_good
+from raftctl.planner.semi_sync.forgetting import (
+    catch_up,
+    keep_syncing,
+    replace_relay_log,
+    secure_for_change,
+    sync_for_good,
+)
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,
     free_applier,
@@ -41,8 +47,9 @@ READING_ERRORS = frozenset({1236, 13114})
 # The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
 # exists already; a foreign key fails; a type does not fit.
 DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
-# The applier cannot read the relay log (ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients).
-TORN = frozenset({13121, 1594})
+# The applier cannot read the relay log (ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients), or
+# cannot open it at its position (ER_SERVER_REPLICA_FATAL_ERROR).
+TORN = frozenset({13121, 1594, 13117})
 INCOMPLETE = "a CLONE did not finish"
 
 
@@ -53,17 +60,14 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if seen.accepts_writes:
         return LocalPlan((Fence("writable without being the primary"),), note="is being fenced")
     if state.phase is Phase.SWITCHOVER:
-        # The target must keep what it is promoted with, even if it loses power before it has applied that.
-        return LocalPlan(
-            sync_for_good(context) if me == state.target else (), note=f"waits for {state.target} to take over"
-        )
+        return LocalPlan(secure_for_change(state, me, seen, context), note=f"waits for {state.target} to take over")
     actions: tuple[Action, ...] = ()
     receiving = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
     if receiving or context.proofs.stopped_epoch != state.epoch:
         actions += (StopReceiver(),)
     if _can_apply(seen.channel, context):
         actions += (StartApplier(),)
-    return LocalPlan(actions, note=f"fenced for epoch {state.epoch}")
+    return LocalPlan(actions + secure_for_change(state, me, seen, context), note=f"fenced for epoch {state.epoch}")
 
 
 def _can_apply(channel: Channel | None, context: LocalContext) -> bool:
@@ -102,8 +106,8 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return replacing
     if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
         return LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
-    syncing = keep_syncing(state, seen, context) if acknowledging else ()
-    if syncing and not (seen.relay_log_synced and state.settings.acknowledge_from == "memory"):
+    syncing = keep_syncing(state, seen, context) if acknowledging else sync_for_good(context)
+    if syncing and not (acknowledging and seen.relay_log_synced and state.settings.acknowledge_from == "memory"):
         return LocalPlan(syncing)
     plan = _follow(state, me, seen, context)
     if seen.channel is None or seen.channel.receiver is not ReceiverState.ON or StopReceiver() in plan.actions:
@@ -130,7 +134,7 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
     if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
         return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
-    if seen.channel is not None and not seen.channel.applier_running and seen.channel.applier_error_code in TORN:
+    if seen.channel is not None and _is_torn(seen, seen.channel, context):
         return _discard_torn(state, me, seen, seen.channel)
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
     # were later removed from the primary. So it first compares its GTIDs with the primary's.
@@ -140,6 +144,14 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if not context.password_in_use:
         return _change_login(state, me, seen, context)
     return _receive(state, me, seen, context)
+
+
+def _is_torn(seen: MySQLObservation, channel: Channel, context: LocalContext) -> bool:
+    """If the index of the relay logs is wrong, START REPLICA itself fails, and the applier shows no error."""
+    if channel.applier_running:
+        return False
+    cannot_start = context.proofs.start_failed and not channel.applier_error_code
+    return channel.applier_error_code in TORN or (cannot_start and seen.gtid_received <= seen.gtid_executed)
 
 
 def _discard_torn(state: ClusterState, me: str, seen: MySQLObservation, channel: Channel) -> LocalPlan:

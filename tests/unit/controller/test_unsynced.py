@@ -107,7 +107,8 @@ def test_a_damaged_mark_counts_as_forgotten(server):
 def test_the_relay_log_is_synced_unless_nothing_has_arrived(server, relay_syncs, monkeypatch):
     monkeypatch.setattr(module, "SYNC_SECONDS", 5.0)
     monkeypatch.setattr(module, "rest", lambda _: asyncio.sleep(0))
-    seen, counts = [a_replica(received=f"A:1-{n}") if n else None for n in (1, 1, 2, 2, 0, 0)], []
+    seen, counts = [a_replica(received=f"A:1-{n}") if n else None for n in (1, 1, 2, 2, 0, 0, 2)], []
+    seen.append(seen[-1])  # an observation that is not renewed proves nothing
 
     def observation():
         counts.append(len(relay_syncs))
@@ -115,7 +116,7 @@ def test_the_relay_log_is_synced_unless_nothing_has_arrived(server, relay_syncs,
 
     with pytest.raises(IndexError):
         asyncio.run(begun(server).keep_synced(observation))
-    assert counts == [0, 1, 1, 2, 2, 3, 4]
+    assert counts == [0, 1, 1, 2, 2, 3, 4, 5, 6]
 
 
 def test_a_sandbox_names_its_boots(monkeypatch):

@@ -36,6 +36,7 @@ MEMORY, DISK = a_state(settings=IN_MEMORY), a_state()
 FAILOVER = a_change(Phase.FAILOVER, settings=IN_MEMORY)
 SWITCHOVER = a_change(Phase.SWITCHOVER, settings=IN_MEMORY, target="db2")
 OFF = a_channel(receiver="OFF")
+TORN = a_channel(receiver="OFF", applier_running=False, applier_error_code=13121)
 FORGOT = {"unsynced": True, "forgot": True}
 CLOSED = a_source(read_only=True, super_read_only=True)
 LOWER, RAISE = do.SyncRelayLog(each_event=False), do.SyncRelayLog(each_event=True)
@@ -72,8 +73,20 @@ def test_a_replica_begins_to_receive_before_it_stops_syncing():
     assert actions(MEMORY, a_replica(channel=OFF)) == (do.StartReceiver(),)
 
 
+def test_a_member_that_no_longer_acknowledges_removes_its_mark():
+    state, seen = replace(MEMORY, sync_set=("db1", "db3")), a_replica(semi_sync=a_semi_sync(replica_enabled=False))
+    assert actions(state, seen, unsynced=True) == (RAISE,)
+
+
+@pytest.mark.parametrize("sync_set", [("db1", "db2", "db3"), ("db1", "db3")])
+def test_what_is_readable_is_applied_before_a_relay_log_is_discarded(sync_set):
+    seen = a_replica(received="A:1-110", channel=a_channel(receiver="OFF", applier_running=False))
+    planned = actions(replace(MEMORY, sync_set=sync_set), seen, **answered("A:1-110"))
+    assert planned == (do.StartApplier(), do.WaitApplied())
+
+
 def test_a_relay_log_is_discarded_only_after_the_primary_has_answered():
-    seen = a_replica(received="A:1-110", channel=OFF)
+    seen = a_replica(received="A:1-110", channel=TORN)
     assert actions(MEMORY, a_replica(), **FORGOT) == (do.StopReceiver(),)
     assert actions(MEMORY, seen, **FORGOT) == (do.AskPrimary("db1"),)
     assert actions(MEMORY, seen, **answered("A:1-110", receiver_epoch=1)) == (do.AskPrimary("db1"),)
@@ -82,7 +95,7 @@ def test_a_relay_log_is_discarded_only_after_the_primary_has_answered():
 
 
 def test_a_relay_log_with_writes_that_the_primary_lost_is_kept():
-    plan = decide_local(MEMORY, "db2", a_replica(received="A:1-110", channel=OFF), a_context(**answered("A:1-105")))
+    plan = decide_local(MEMORY, "db2", a_replica(received="A:1-110", channel=TORN), a_context(**answered("A:1-105")))
     assert (plan.actions, bool(plan.needs_rebuild)) == ((), True)
 
 
@@ -114,10 +127,29 @@ def test_a_failed_sync_makes_it_replace_its_relay_log_again():
 )
 def test_an_unreadable_relay_log_is_discarded_when_no_failover_counts_on_it(in_sync_set, received, discards):
     state = DISK if in_sync_set else a_state(sync_set=("db1", "db3"))
-    torn = a_channel(receiver="OFF", applier_running=False, applier_error_code=13121)
-    seen = a_replica(received=received, channel=torn, semi_sync=a_semi_sync(replica_enabled=in_sync_set))
+    seen = a_replica(received=received, channel=TORN, semi_sync=a_semi_sync(replica_enabled=in_sync_set))
     plan = decide_local(state, "db2", seen, a_context())
     assert (plan.actions, bool(plan.needs_rebuild)) == ((do.DiscardRelayLog(),) * discards, not discards)
+
+
+def test_a_relay_log_is_discarded_if_replication_cannot_start_and_all_is_applied():
+    stopped = a_channel(receiver="OFF", applier_running=False)
+    assert actions(DISK, a_replica(channel=stopped), start_failed=True) == (do.DiscardRelayLog(),)
+    assert do.DiscardRelayLog() not in actions(DISK, a_replica(received="A:1-110", channel=stopped), start_failed=True)
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(0.1, ()), (2.0, (RAISE,))])
+def test_a_fenced_replica_removes_its_mark_if_the_failover_lasts(seconds, expected):
+    assert actions(FAILOVER, a_replica(channel=OFF), unsynced=True, stopped_epoch=2, epoch_seconds=seconds) == expected
+
+
+def test_it_asks_a_primary_that_is_slow_to_return_without_long_pauses():
+    memory, probe, ask = Memory("db2", 0.0), ProbeResult(1, a_replica(channel=OFF)), do.AskPrimary("db1")
+    for now in range(60):
+        assert memory.observed(MEMORY, probe, Circumstances(confirmed=True, **FORGOT), now).actions == (ask,)
+        assert memory.is_due(ask, MEMORY, now)
+        memory.begins(ask, now)
+        memory.failed(ask, "no answer")
 
 
 # --- the leader ---------------------------------------------------------------------------------------
@@ -187,7 +219,8 @@ def test_a_switchover_passes_over_a_member_that_forgot():
 
 def test_the_target_of_a_switchover_has_everything_on_disk():
     seen = a_replica(executed="A:1-90", received="A:1-100", relay_log_synced=False)
-    assert actions(SWITCHOVER, seen, unsynced=True) == (RAISE,)
+    assert actions(SWITCHOVER, seen, unsynced=True) == (do.WaitApplied(),)
+    assert actions(SWITCHOVER, seen, unsynced=True, epoch_seconds=1.0) == (RAISE,)
     assert actions(SWITCHOVER, seen, "db3", unsynced=True) == ()
     final = a_report("db1", state=SWITCHOVER, seen=CLOSED, fenced=True)
     for unsynced in (True, False):
