@@ -151,6 +151,20 @@ class _Bootstrap:
         if self._is_blocked:
             return self._report
         state = self._existing(facts)
+        first, servers = self._plan_servers(facts, state)
+        members = with_uids(self._cluster.members(), self._known)
+        plans = self._plan_hosts(facts, members, servers)
+        self._note_plans(plans, facts, first, servers)
+        if self._report.dry_run:
+            self._report.primary = first.name if first else state.primary or "" if state else ""
+        else:
+            self._carry_out(plans, facts, members, first)
+        return self._report
+
+    def _plan_servers(
+        self, facts: Mapping[str, HostFacts], state: ClusterState | None
+    ) -> tuple[FirstPrimary | None, dict[str, ServerPlan]]:
+        """Return the first primary, None if the cluster exists, and the plan for each mysqld."""
         secrets, first = self._credentials.secrets, None
         if state is None:
             require_odd_number(self._cluster)
@@ -167,12 +181,16 @@ class _Bootstrap:
         if failures(findings):
             raise PreflightError(findings)
         self._report.warnings += [finding for finding in findings if finding.severity is Severity.WARN]
-        members = with_uids(self._cluster.members(), self._known)
-        new = [found for found in facts.values() if found.is_new]
-        for found in new:
-            found.controller_active = False  # `remove_old_controller` first stops any controller that still runs
-            self._note([f"{found.name}: log of its former cluster deleted"] if found.has_log else [])
-        plans = [
+        return first, servers
+
+    def _plan_hosts(
+        self, facts: Mapping[str, HostFacts], members: Mapping[str, Member], servers: Mapping[str, ServerPlan]
+    ) -> list[HostPlan]:
+        for found in facts.values():
+            if found.is_new:
+                found.controller_active = False  # `remove_old_controller` first stops any controller that still runs
+                self._note([f"{found.name}: log of its former cluster deleted"] if found.has_log else [])
+        return [
             plan_host(
                 self._cluster,
                 host,
@@ -185,29 +203,43 @@ class _Bootstrap:
             )
             for host in self._cluster.hosts
         ]
+
+    def _note_plans(
+        self,
+        plans: list[HostPlan],
+        facts: Mapping[str, HostFacts],
+        first: FirstPrimary | None,
+        servers: Mapping[str, ServerPlan],
+    ) -> None:
         if self._new_files:
             self._note([f"credentials written to {self._cluster.credentials}: {', '.join(self._new_files)}"])
         for plan in sorted(plans, key=lambda plan: first is not None and plan.host.name == first.name):
             self._note(plan.changes)
         if first is not None:
             self._note_first(first, servers[first.name] if is_in_use(facts, first) else None)
-        if self._report.dry_run:
-            self._report.primary = first.name if first else state.primary or "" if state else ""
-            return self._report
+
+    def _carry_out(
+        self,
+        plans: list[HostPlan],
+        facts: Mapping[str, HostFacts],
+        members: Mapping[str, Member],
+        first: FirstPrimary | None,
+    ) -> None:
+        new = [found.name for found in facts.values() if found.is_new]
         if self._new_files:
             self._progress(f"writing credentials to {self._cluster.credentials}")
             own_files.save(self._cluster.credentials, self._new_files)
         adoption = None
         if first is None:
-            self._update(plans, members, new=[found.name for found in new])
+            self._update(plans, members, new=new)
         else:
             adoption = Adoption(
                 self._cluster,
                 plans,
                 first,
-                new=[found.name for found in new],
+                new=new,
                 in_use=is_in_use(facts, first),
-                secrets=secrets,
+                secrets=self._credentials.secrets,
                 admin_password=self._admin_password,
                 progress=self._progress,
                 by=self._by,
@@ -221,7 +253,6 @@ class _Bootstrap:
             if adoption is not None:
                 adoption.require_writes()
             raise
-        return self._report
 
     def _healthy(self, members: Mapping[str, Member]) -> ClusterStatus:
         api = api_of(self._cluster)
