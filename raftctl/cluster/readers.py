@@ -23,8 +23,13 @@ class Reader(msgspec.Struct, frozen=True):
     acknowledges: bool = False
 
     def __str__(self) -> str:
-        server = f" (server_id {self.server_id})" if self.server_id is not None else ""
-        return f"{self.user}@{self.address}{server}".lstrip("@ ")
+        return reader_text(self.user, self.address, self.server_id)
+
+
+def reader_text(user: str, address: str, server_id: int | None) -> str:
+    """Name a reader for people, by what is known of it."""
+    server = f" (server_id {server_id})" if server_id is not None else ""
+    return f"{user}@{address}{server}".lstrip("@ ")
 
 
 def outsiders(readers: Iterable[Reader], members: Mapping[str, str | None]) -> list[Reader]:

@@ -9,6 +9,8 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.readers import reader_text
+
 SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
 
 
@@ -242,8 +244,7 @@ class Outsider(msgspec.Struct, frozen=True):
     acknowledges: bool
 
     def __str__(self) -> str:
-        server = f" (server_id {self.server_id})" if self.server_id is not None else ""
-        return f"{self.user}@{self.address}{server}"
+        return reader_text(self.user, self.address, self.server_id)
 
 
 class ClusterStatus(msgspec.Struct, frozen=True):
