@@ -47,6 +47,7 @@ class Fitness(msgspec.Struct, frozen=True):
     """A controller's verdict on its mysqld. The texts are "" if all is well.
 
     `unfit`: why it neither acknowledges nor is promoted.
+    `unfit_as_data`: why this async member would be unfit with the role data.
     `missing_rows`: which unprotected rows it lacks. A failover promotes it only if no other member can take over.
     `unprotected`: which writes of this primary no replica gets.
     `violations`: the other rows that it violates. `shared` is None until mysqld has been checked."""
@@ -56,3 +57,4 @@ class Fitness(msgspec.Struct, frozen=True):
     unprotected: str = ""
     violations: tuple[Violated, ...] = ()
     shared: Shared | None = None
+    unfit_as_data: str = ""

@@ -170,7 +170,8 @@ class FitnessWatch:
         is_primary = me == (state.primary or state.previous_primary)
         may_be_unfit = is_semi_sync and me in state.data_members and not is_primary
         violations = (*self._filter_violations(state), *self._violations)
-        disabling = [one for one in violations if may_be_unfit and one.name in {*UNFIT, "own-filters"}]
+        grave = [one for one in violations if one.name in {*UNFIT, "own-filters"}]
+        disabling = grave if may_be_unfit else []
         unlogged = [one for one in self._record.uncommon(self._filters()) if one.startswith("binlog")]
         self.fitness = Fitness(
             unfit="; ".join(one.text for one in disabling),
@@ -178,6 +179,7 @@ class FitnessWatch:
             unprotected=_unprotected(unlogged) if is_primary else "",
             violations=tuple(one for one in violations if one not in disabling),
             shared=self._share(),
+            unfit_as_data="" if me in state.data_members else "; ".join(one.text for one in grave),
         )
         if self.fitness.unfit and not before.unfit:
             self._context.history.add(Event.UNFIT, self.fitness.unfit)

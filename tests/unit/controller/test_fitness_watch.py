@@ -9,6 +9,7 @@ from typing import Any, cast
 import pytest
 
 from raftctl.cluster.fitness import ByHand, Fitness, Shared
+from raftctl.cluster.state import MemberRole
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld import fitness
@@ -17,7 +18,7 @@ from raftctl.mysql.client import Endpoint
 from raftctl.mysql.server_facts import bare_facts
 from raftctl.planner.memory import ProbeResult
 from raftctl.secret import Secret
-from tests.support.planner_builders import a_replica, a_report, a_state
+from tests.support.planner_builders import a_member, a_replica, a_report, a_state
 
 FILTER = ("replicate_ignore_db = app",)
 FILTERED = ProbeResult(1, a_replica(by_hand=ByHand(filters=FILTER)))
@@ -46,6 +47,14 @@ def test_a_member_without_the_common_filter_counts_once_it_has_joined(tmp_path: 
     watch = watch_of_db2(tmp_path, asyncio.Event(), db1=FILTER, db3=())
     assert not watch.observed(FILTERED, a_state(joining=("db3",)), confirmed=True).unfit
     assert watch.observed(FILTERED, a_state(), confirmed=True).unfit
+
+
+def test_an_async_member_says_why_it_would_be_unfit(tmp_path: Path) -> None:
+    state = a_state(members=[a_member("db1"), a_member("db2", role=MemberRole.ASYNC), a_member("db3")])
+    own = watch_of_db2(tmp_path, asyncio.Event(), db1=(), db3=()).observed(FILTERED, state, confirmed=True)
+    assert (own.unfit, FILTER[0] in own.unfit_as_data) == ("", True)
+    common = watch_of_db2(tmp_path, asyncio.Event(), db1=FILTER, db3=FILTER).observed(FILTERED, state, confirmed=True)
+    assert common.unfit_as_data == ""
 
 
 def test_a_finished_rebuild_is_not_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
