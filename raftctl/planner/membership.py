@@ -31,6 +31,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.membership import addresses, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
+from raftctl.planner.fitness import unfit_as_data
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
@@ -181,7 +182,7 @@ class Membership:
             hint = f"run `raftctl member remove {name}`, set raftctl_role: {role}, then run `raftctl member add {name}`"
             return Refusal(Reason.INVALID_ROLE, text, name, hint)
         if role is MemberRole.DATA:
-            return _silent(state, view, name) or _errant(state, view, name)
+            return _silent(state, view, name) or _errant(state, view, name) or unfit_as_data(state, view, name)
         if name == state.primary:
             return Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary", name, "run `raftctl switchover` first")
         return _under_way(state, name) or _last(state, name) or self.refuse_removal(state, view, name)
