@@ -113,3 +113,12 @@ def commit_empty(conn: Connection, gtids: GTIDSet, *, seconds: float, commit_tim
             conn.execute("BEGIN")
             conn.execute("COMMIT", timeout=commit_timeout)
     return True
+
+
+def empty_transactions_command(gtids: GTIDSet) -> str:
+    """Return a bash command with which a DBA does the same as `commit_empty`."""
+    words = (
+        ":".join(filter(None, (uuid, tag, str(first) if first == last else f"{{{first}..{last}}}")))
+        for uuid, tag, first, last in gtids.intervals()
+    )
+    return f"""printf "SET gtid_next = '%s'; BEGIN; COMMIT;\\n" {" ".join(words)} | mysql"""

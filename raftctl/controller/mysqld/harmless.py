@@ -58,6 +58,11 @@ class _Proven(msgspec.Struct, frozen=True):
         return self.gtids if holds else GTIDSet()
 
 
+def proof_mark(server_uuid: str, executed: GTIDSet, gtids: GTIDSet) -> tuple[str, bytes]:
+    """Return name and content of the file that tells a starting controller that `gtids` are harmless."""
+    return FILE, to_json(_Proven(server_uuid, executed, gtids))
+
+
 class _Unread(msgspec.Struct, frozen=True):
     """Transactions whose search has failed, first at the time `since`. The next search is due at `retry_at`."""
 
