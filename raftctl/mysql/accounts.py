@@ -97,6 +97,7 @@ _IS_CLOSED = "SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only"
 _IS_SOURCE = """SELECT COUNT(*) FROM performance_schema.global_status
 WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status' AND VARIABLE_VALUE = 'ON'
 """
+_MAY_NOT_LOCK = (1044, 1142)  # the account lacks LOCK TABLES or SELECT
 _WEAK_PASSWORD = 1819  # ER_NOT_VALID_PASSWORD
 _RESTRICTS_SESSIONS = """
 SELECT IFNULL(@@GLOBAL.init_connect, '') <> ''
@@ -190,8 +191,8 @@ def lock_out(conn: Connection, *members: str, timeout: float) -> None:
 
 def admit(conn: Connection, *members: str) -> None:
     """Unlock the replication accounts of `members`."""
-    with _unlogged(conn):
-        _alter(conn, [replication_user(member) for member in members], "ACCOUNT UNLOCK")
+    with changing_accounts(conn) as change:
+        _alter(change, [replication_user(member) for member in members], "ACCOUNT UNLOCK")
 
 
 def _alter(conn: Changes, users: Collection[str], what: str, *, timeout: float | None = None) -> None:
@@ -373,6 +374,21 @@ def changing_accounts(conn: Connection) -> Iterator[Changes]:
                     raise
         stack.enter_context(_unlogged(conn) if gate else unlogged_and_writable(conn))
         yield gate or conn
+
+
+@contextlib.contextmanager
+def changing_plugins(conn: Connection) -> Iterator[None]:
+    """Let `conn` install and uninstall plugins on this server only. On a replica, no client can write meanwhile."""
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(_unlogged(conn))
+        try:
+            if conn.scalar(_IS_CLOSED):
+                stack.enter_context(stack.enter_context(write_gate(conn)).for_plugins())
+        except MySQLError as error:
+            if error.code not in (*_NO_MORE_SESSIONS, *_MAY_NOT_LOCK):  # limits of the DBA's account
+                raise
+            stack.enter_context(unlogged_and_writable(conn))
+        yield
 
 
 @contextlib.contextmanager

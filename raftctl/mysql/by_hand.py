@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import is_own, unlogged_and_writable
+from raftctl.mysql.accounts import changing_accounts, changing_plugins, is_own, unlogged_and_writable
 from raftctl.mysql.client import Connection
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import applier_state, receiver_state, start_applier, start_receiver, stop_replica
@@ -174,16 +174,18 @@ def registered_plugins(conn: Connection) -> frozenset[str]:
     return frozenset(row["name"] for row in conn.query("SELECT name AS name FROM mysql.plugin"))
 
 
-def set_plugins(conn: Connection, wanted: Collection[str], *, registered: Collection[str]) -> None:
+def set_plugins(
+    conn: Connection, wanted: Collection[str], *, registered: Collection[str], is_primary: bool = False
+) -> None:
     """Load and unload plugins of LIBRARIES until exactly `wanted` are loaded.
 
     A newly loaded one stays in mysql.plugin only if it is in `registered`. MySQL refuses to unload a semi-sync plugin
     that is in use: stop this server's receiver and those of its replicas first. Never unload the source's plugin while
-    commits can wait (rule R8)."""
+    commits can wait (rule R8). `is_primary`: a write of an administrator would do no harm, so take the quicker way."""
     loaded = loaded_plugins(conn)
     if loaded == frozenset(wanted):
         return
-    with unlogged_and_writable(conn), _unlocked_plugins(conn):
+    with _unlocked_plugins(conn), unlogged_and_writable(conn) if is_primary else changing_plugins(conn):
         for name in sorted(loaded - frozenset(wanted)):
             _uninstall(conn, name)
         for name in sorted(frozenset(wanted) - loaded):
@@ -277,6 +279,6 @@ def own_accounts(conn: Connection) -> frozenset[tuple[str, str]]:
 
 def drop_own_accounts(conn: Connection, *, but: Collection[tuple[str, str]]) -> None:
     if accounts := own_accounts(conn) - frozenset(but):
-        with unlogged_and_writable(conn):
+        with changing_accounts(conn) as change:
             for account in sorted(accounts):
-                conn.execute("DROP USER IF EXISTS %s@%s", account)
+                change.execute("DROP USER IF EXISTS %s@%s", account)

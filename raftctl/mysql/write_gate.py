@@ -1,4 +1,4 @@
-"""Change an account on a replica without a moment in which a client can write.
+"""Change an account or a plugin on a replica without a moment in which a client can write.
 
 MySQL refuses account changes under super_read_only, and without it every account with SUPER or CONNECTION_ADMIN can
 write. So the change runs while all other writers queue for the global read lock. MySQL checks super_read_only again
@@ -12,6 +12,9 @@ when a statement gets its locks, and by then it is ON:
 
 A GRANT on a table checks super_read_only before it takes any lock. So for it, a placeholder first goes through steps
 2 to 4. The GRANT starts while the other writers queue, and the placeholder is cancelled.
+
+INSTALL PLUGIN checks super_read_only as soon as it is a writer, so it cannot wait in step 2. LOCK TABLES takes its
+place there. The session then stays a writer until it unlocks, and `closer` and all other writers wait that long.
 
 If raftctl dies at any step, mysqld still finishes the statement of `closer`."""
 
@@ -33,6 +36,8 @@ _OWNERS: Final = """SELECT COUNT(DISTINCT OWNER_THREAD_ID) FROM performance_sche
 WHERE OBJECT_TYPE = %s AND LOCK_TYPE = %s AND LOCK_STATUS = 'GRANTED'"""
 _FOR_BACKUP_LOCK: Final = "Waiting for backup lock"
 _FOR_GLOBAL_LOCK: Final = "Waiting for global read lock"
+_FOR_TABLE_LOCK: Final = "Waiting for table metadata lock"
+_PLUGINS_SECONDS: Final = 60.0  # `closer` waits for all changes of plugins
 # Not simply ON: Group Replication may turn read_only off at any moment.
 CLOSE: Final = "GLOBAL super_read_only = @@GLOBAL.read_only"
 
@@ -72,6 +77,25 @@ class WriteGate:
             closing.result()
             return started[-1].result()
 
+    @contextlib.contextmanager
+    def for_plugins(self) -> Iterator[None]:
+        """Let `conn` alone write in the `with` block, and only to mysql.plugin. Raises LockWaitTimeout as `execute`."""
+        self._await_alone("BACKUP LOCK", "SHARED", "a backup", own=0)
+        self.spare.execute("LOCK TABLES mysql.plugin READ")
+        with ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
+            locking = threads.submit(self.conn.execute, "LOCK TABLES mysql.plugin WRITE")
+            try:
+                self._await(self.conn, _FOR_TABLE_LOCK, locking)
+                closing = self._open(threads, timeout=_PLUGINS_SECONDS)
+                self.spare.execute("UNLOCK TABLES")
+                locking.result()
+                yield
+            finally:
+                self._cancel(self.conn, locking)
+                if self.conn.is_open:
+                    self.conn.execute("UNLOCK TABLES")
+            closing.result()
+
     def _park(self, session: Connection, running: Future[int]) -> None:
         self._await(session, _FOR_BACKUP_LOCK, running)
         self._await_alone("BACKUP LOCK", "SHARED", "a backup")
@@ -88,13 +112,13 @@ class WriteGate:
         closing.result()
         return change
 
-    def _open(self, threads: ThreadPoolExecutor) -> Future[int]:
+    def _open(self, threads: ThreadPoolExecutor, *, timeout: float | None = None) -> Future[int]:
         """Turn super_read_only off behind the global read lock. Return the statement that turns it on again."""
         blocking = threads.submit(self.blocker.execute, "FLUSH TABLES WITH READ LOCK")
         try:
             self._await(self.blocker, _FOR_GLOBAL_LOCK, blocking)
             self._await_alone("GLOBAL", "INTENTION_EXCLUSIVE", "a long statement of the applier")
-            closing = threads.submit(self.closer.execute, f"SET GLOBAL super_read_only = OFF, {CLOSE}")
+            closing = threads.submit(self.closer.execute, f"SET GLOBAL super_read_only = OFF, {CLOSE}", timeout=timeout)
             self._await(self.closer, _FOR_GLOBAL_LOCK, closing)
             return closing
         finally:
@@ -115,10 +139,10 @@ class WriteGate:
         if running.done():
             running.result()
 
-    def _await_alone(self, lock: str, kind: str, other: str) -> None:
-        """Wait until only the gate's own session holds this metadata lock. `other` says who else may hold it."""
+    def _await_alone(self, lock: str, kind: str, other: str, *, own: int = 1) -> None:
+        """Wait until only `own` sessions of the gate hold this metadata lock. `other` says who else may hold it."""
         try:
-            self.holder.wait_until(lock, lambda: self.holder.scalar(_OWNERS, (lock, kind)) <= 1, _QUEUE_SECONDS)
+            self.holder.wait_until(lock, lambda: self.holder.scalar(_OWNERS, (lock, kind)) <= own, _QUEUE_SECONDS)
         except NotVerified:
             raise self._blocked(other) from None
 
@@ -128,7 +152,7 @@ class WriteGate:
             wait([running], timeout=0.05)
 
     def _blocked(self, what: str) -> LockWaitTimeout:
-        text = f"{self.conn.endpoint}: {what} blocks the change of an account"
+        text = f"{self.conn.endpoint}: {what} blocks the change of an account or a plugin"
         return LockWaitTimeout(text, hint="try again when it has ended")
 
 
