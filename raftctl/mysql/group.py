@@ -18,7 +18,7 @@ from raftctl.cluster.address import join_address
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import unlogged_and_writable
+from raftctl.mysql.accounts import changing_plugins
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Endpoint, Row, connect
 from raftctl.mysql.errors import NotVerified
@@ -245,8 +245,8 @@ def take_over(conn: Connection, account: GroupAccount, *, is_xcom: bool, timeout
     """Prepare a running group member for its controller. Can be repeated.
 
     `conn` is logged in as the DBA. The group's `account` must already exist on all members. Raises MySQLError."""
-    with unlogged_and_writable(conn):
-        if not conn.scalar("SELECT COUNT(*) FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'"):
+    if not conn.scalar("SELECT COUNT(*) FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'"):
+        with changing_plugins(conn):
             conn.execute("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")
     for name in ("sync_binlog", "innodb_flush_log_at_trx_commit"):
         conn.execute(f"SET GLOBAL {name} = 1")

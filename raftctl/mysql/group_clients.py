@@ -55,8 +55,7 @@ def unlock_accounts(conn: Connection, members: Collection[str], *, timeout: floa
     if not refused:
         return []
     ended = blockers.free_accounts(conn, timeout=timeout)
-    with accounts.unlogged_and_writable(conn):
-        accounts.admit(conn, *refused)
+    accounts.admit(conn, *refused)
     return ended
 
 

@@ -1,12 +1,14 @@
-"""Account changes on a replica leave no moment in which root can write."""
+"""Changes of accounts and plugins on a replica leave no moment in which root can write."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
-from raftctl.mysql import accounts
+from raftctl.mysql import accounts, by_hand, group_clients
+from raftctl.mysql.client import connect
 from raftctl.mysql.errors import LockWaitTimeout
 from raftctl.secret import Secret
 from tests.support.mysql_members import PASSWORD, MySQLMember, executed, start_members
@@ -42,3 +44,36 @@ def test_root_never_writes_while_accounts_change(closed: MySQLMember) -> None:
         assert (job.successes, job.errors) == (0, {READ_ONLY})
         assert admin.scalar("SELECT account_locked FROM mysql.user WHERE user = 'raftctl_repl_db9'") == "Y"
     assert executed(closed) == before
+
+
+def test_root_never_writes_while_a_server_is_set_up_or_put_back(closed: MySQLMember) -> None:
+    before = executed(closed)
+    with closed.root() as dba, closed.root() as backup:
+        loaded = by_hand.loaded_plugins(dba)
+        everything = {*loaded, "group_replication"}
+        with RootJob(closed.root, "INSERT INTO t.t (v) VALUES (1)", pause=0.001) as job:
+            by_hand.set_plugins(dba, everything, registered=())
+            assert (by_hand.loaded_plugins(dba), by_hand.registered_plugins(dba)) == (everything, frozenset())
+            by_hand.set_plugins(dba, (), registered=())
+            assert by_hand.loaded_plugins(dba) == frozenset()
+            for lock, unlock in (("LOCK INSTANCE FOR BACKUP", "INSTANCE"), ("FLUSH TABLES WITH READ LOCK", "TABLES")):
+                backup.execute(lock)
+                with pytest.raises(LockWaitTimeout):
+                    by_hand.set_plugins(dba, loaded, registered=())
+                backup.execute(f"UNLOCK {unlock}")
+            by_hand.set_plugins(dba, loaded, registered={"clone"})
+            assert (by_hand.loaded_plugins(dba), by_hand.registered_plugins(dba)) == (loaded, {"clone"})
+            accounts.lock_exactly(dba, ["db1"], known=["db1"], timeout=10)
+            group_clients.unlock_accounts(dba, ["db1"], timeout=10)
+            assert dba.scalar("SELECT account_locked FROM mysql.user WHERE user = 'raftctl_repl_db1'") == "N"
+            by_hand.drop_own_accounts(dba, but=())
+            assert by_hand.own_accounts(dba) == frozenset()
+        assert (job.successes, job.errors) == (0, {READ_ONLY})
+        assert dba.scalar("SELECT @@GLOBAL.gtid_executed") == str(before)
+
+        with accounts.changing_accounts(dba) as change:
+            change.execute("CREATE USER limited@localhost")
+            change.execute("GRANT SELECT, INSERT, DELETE, EVENT, PROCESS, SUPER ON *.* TO limited@localhost")
+        with connect(replace(dba.endpoint, user="limited"), connect_timeout=60, timeout=60) as limited:
+            by_hand.set_plugins(limited, loaded - {"clone"}, registered=())  # it lacks LOCK TABLES
+        assert by_hand.loaded_plugins(dba) == loaded - {"clone"}
