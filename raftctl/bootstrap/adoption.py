@@ -15,6 +15,7 @@ from typing import Final
 from raftctl.bootstrap import formation, give_back, undo
 from raftctl.bootstrap.change_over import change_over, connected
 from raftctl.bootstrap.existing_group import ExistingGroup
+from raftctl.bootstrap.harmless import announce_harmless
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.seed import attach, catch_up, prove_login, seed, trusted_source
@@ -76,6 +77,8 @@ class Adoption:
             for plan in plans
             if plan.server is not None
         }
+        for name, gtids in first.harmless.items():
+            self._servers[name].harmless = gtids
         self._primary = self._servers[first.name]
         self._replicas = [server for server in self._servers.values() if server is not self._primary]
         has_replicas = in_use and cluster.engine is not Engine.GROUP
@@ -206,6 +209,9 @@ class Adoption:
             formation.create_replication_accounts(self._primary.host, self._cluster, self._secrets)
         for server in self._acknowledging:
             formation.announce_login(server.host, self._first.name, self._secrets)
+        for server in self._replicas:
+            if server.harmless:
+                announce_harmless(server.host, own_endpoint(server.host, self._secrets), server.harmless)
         waiting.on_all(work, self._plans)
         self._progress("waiting for the controllers to elect a leader")
         members = self._cluster.members()

@@ -11,6 +11,7 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.reachability import check_reachability
 from raftctl.bootstrap.checks.startup import startup_error
 from raftctl.bootstrap.cluster_plan import plan_servers
+from raftctl.bootstrap.harmless import find_harmless, harmless_among
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
@@ -19,6 +20,7 @@ from raftctl.cluster.state import Engine
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
+from raftctl.mysql.client import Endpoint
 from raftctl.mysql.variables import gtid_executed
 
 
@@ -26,16 +28,25 @@ def find_primary(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secr
     """Choose the first primary, with fresh GTIDs. Raises RefusedError, MySQLError."""
     servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
 
-    def executed(name: str) -> GTIDSet:
+    def login(name: str) -> Endpoint:
         host = cluster.host(name)
         admin = admin_endpoint(host, cluster.admin, admin_secret(cluster.admin))
-        with log_in(own_endpoint(host, secrets) if servers[name].own_account else admin) as conn:
+        return own_endpoint(host, secrets) if servers[name].own_account else admin
+
+    def executed(name: str) -> GTIDSet:
+        with log_in(login(name)) as conn:
             return gtid_executed(conn)
 
-    first = choose_primary(cluster.hosts, read_sources_last(servers, executed), in_group=cluster.engine is Engine.GROUP)
+    fresh = read_sources_last(servers, executed)
+    harmless = find_harmless(fresh, lambda name, suspects: harmless_among(login(name), suspects))
+    for name, gtids in harmless.items():
+        fresh[name] = msgspec.structs.replace(fresh[name], gtid_executed=fresh[name].gtid_executed - gtids)
+    first = choose_primary(cluster.hosts, fresh, in_group=cluster.engine is Engine.GROUP)
     # A working replica has in its relay log what the primary may have purged.
     working = {name for name, found in facts.items() if found.state is not None and found.state.replicates}
-    return msgspec.structs.replace(first, seeds=tuple(name for name in first.seeds if name not in working))
+    seeds = tuple(name for name in first.seeds if name not in working)
+    kept = {name: gtids for name, gtids in harmless.items() if name not in (first.name, *seeds, *first.resets)}
+    return msgspec.structs.replace(first, seeds=seeds, harmless=kept)
 
 
 def is_in_use(facts: Mapping[str, HostFacts], first: FirstPrimary) -> bool:

@@ -15,6 +15,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import RefusedError
 from raftctl.inventory.model import InventoryHost
+from raftctl.mysql.harmless import empty_transactions_command
 from raftctl.mysql.server_facts import ServerFacts
 
 
@@ -31,7 +32,8 @@ class FirstPrimary(msgspec.Struct, frozen=True):
     """The member that becomes the first primary, and why.
 
     `seeds`: the members that copy its data with CLONE before they replicate. `resets`: servers without data; bootstrap
-    deletes the GTIDs that MySQL's installation left on them."""
+    deletes the GTIDs that MySQL's installation left on them. `harmless`: the replicas' errant transactions that
+    changed no data."""
 
     name: str
     why: str
@@ -39,6 +41,7 @@ class FirstPrimary(msgspec.Struct, frozen=True):
     resets: tuple[str, ...] = ()
     has_data: bool = True
     group: ExistingGroup | None = None  # the running MySQL group, if this server is already its primary
+    harmless: dict[str, GTIDSet] = {}
 
 
 def read_sources_last(servers: Mapping[str, ServerFacts], read: Callable[[str], GTIDSet]) -> dict[str, ServerFacts]:
@@ -48,7 +51,7 @@ def read_sources_last(servers: Mapping[str, ServerFacts], read: Callable[[str], 
     replica would then look like the only member with all transactions."""
 
     def rank(name: str) -> tuple[bool, bool]:
-        return not servers[name].channels, _accepts_writes(servers[name])
+        return not servers[name].channels, accepts_writes(servers[name])
 
     return {
         name: msgspec.structs.replace(servers[name], gtid_executed=read(name)) for name in sorted(servers, key=rank)
@@ -132,15 +135,17 @@ def _check_sources(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerF
 
 def _check_errant(servers: Mapping[str, ServerFacts]) -> None:
     """Refuse a replica of a working primary that has transactions of its own."""
-    sources = {server.server_uuid: name for name, server in servers.items() if _accepts_writes(server)}
+    sources = {server.server_uuid: name for name, server in servers.items() if accepts_writes(server)}
     for name, server in servers.items():
         source = next((sources[one.source_uuid] for one in server.channels if one.source_uuid in sources), "")
         if source and not servers[source].channels and (errant := server.gtid_executed - servers[source].gtid_executed):
+            is_purged = errant <= server.gtid_purged
+            why = "Its binary log no longer shows what they did" if is_purged else "They may have changed data"
             raise _refused(
                 PrimaryRefusal.DIVERGED,
-                f"{name} has errant transactions, which its source {source} lacks: {errant}",
-                f"if they changed no data, commit empty transactions with these GTIDs on {source}. "
-                f"Otherwise empty {name}, and bootstrap copies the data",
+                f"{name} has errant transactions, which its source {source} lacks: {errant}. {why}",
+                f"empty {name}, and bootstrap copies the data. Or, if you know that they changed no data, commit empty "
+                f"transactions on {source}, in bash: {empty_transactions_command(errant)}",
             )
 
 
@@ -166,12 +171,12 @@ def _choose_complete(
         return complete[0], "the only member with data" if has_only_data else "it has all transactions of the others"
     followed = {channel.source_uuid for server in servers.values() for channel in server.channels}
     roots = [host for host in complete if servers[host.name].server_uuid in followed]
-    if len(roots) > 1 and all(servers[h.name].channels and not _accepts_writes(servers[h.name]) for h in complete):
+    if len(roots) > 1 and all(servers[h.name].channels and not accepts_writes(servers[h.name]) for h in complete):
         what = f"{' and '.join(host.name for host in roots)} replicate from each other, and none accepts writes"
         raise _refused(PrimaryRefusal.NONE_WRITABLE, what, "run SET GLOBAL read_only = OFF on the primary")
     if any(not servers[host.name].channels for host in roots):  # its replicas may lack read_only
         complete = [host for host in complete if not servers[host.name].channels]
-    writable = [host for host in complete if _accepts_writes(servers[host.name])]
+    writable = [host for host in complete if accepts_writes(servers[host.name])]
     if len(writable) > 1:
         names = " and ".join(host.name for host in writable)
         raise _refused(
@@ -186,7 +191,7 @@ def _choose_complete(
     return min(writers or sources, key=_rank), "it has all transactions"
 
 
-def _accepts_writes(server: ServerFacts) -> bool:
+def accepts_writes(server: ServerFacts) -> bool:
     return server.variables.get("read_only", "") in ("OFF", "0")
 
 
@@ -195,7 +200,7 @@ def _check_writable_source(chosen: str, servers: Mapping[str, ServerFacts]) -> N
 
     The next writes on that other server would be lost."""
     for name, server in servers.items():
-        if servers[chosen].channels and not server.channels and server.gtid_executed and _accepts_writes(server):
+        if servers[chosen].channels and not server.channels and server.gtid_executed and accepts_writes(server):
             extra = (servers[chosen].gtid_executed - server.gtid_executed).count()
             what = f"{chosen} has {extra} transactions that {name} lacks, and {name} accepts writes"
             raise _refused(PrimaryRefusal.DIVERGED, what, _DIVERGED_HINT)

@@ -45,6 +45,7 @@ from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoint
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
@@ -123,6 +124,7 @@ def _examine_plan(
         return [failure(cluster.name, "primary", str(error), error.hint)]
     return [
         passed(cluster.name, "primary", f"{first.name}: {first.why}"),
+        *(passed(name, "data", _kept(gtids)) for name, gtids in first.harmless.items()),
         *plan_adoption(cluster, facts, secrets, first)[1],
     ]
 
@@ -383,6 +385,7 @@ class _Bootstrap:
         """`in_use`: the plan for the first primary, if applications may depend on it."""
         self._note(f"{name}: GTIDs from its installation deleted" for name in first.resets)
         self._note(f"{name}: data replaced by a copy of {first.name}'s" for name in first.seeds)
+        self._note(f"{name}: {_kept(gtids)}" for name, gtids in first.harmless.items())
         if in_use is not None and in_use.restart:
             reasons = "; ".join(f"{one}, so that {one.why}" for one in in_use.changes if one.when is When.RESTART)
             self._note([f"{first.name}: its restart disconnects the applications, but cannot wait: {reasons}"])
@@ -400,6 +403,10 @@ class _Bootstrap:
 
     def _note(self, lines: Iterable[str]) -> None:
         self._report.changed += lines
+
+
+def _kept(harmless: GTIDSet) -> str:
+    return f"errant transactions that changed no data need no rebuild: {harmless}"
 
 
 def _restart_pending(facts: MemberFacts) -> str:

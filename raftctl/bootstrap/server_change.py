@@ -9,9 +9,11 @@ from typing import Final
 
 from raftctl.bootstrap.checks.startup import printed_options, replace_file
 from raftctl.bootstrap.formation import refuse_writes
+from raftctl.bootstrap.harmless import harmless_among
 from raftctl.bootstrap.install.mysqld_options import overridden
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
 from raftctl.client.mysql_login import CALL_SECONDS, log_in
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit, pause
@@ -42,6 +44,7 @@ class ServerChange:
         self.host = plan.server.host
         self.before = plan.server.state
         self.is_copy = False  # a CLONE has begun to replace its data, which cannot be undone
+        self.harmless = GTIDSet()  # its errant transactions that changed no data
         self._login = login
         self._progress = progress
         self._written: list[FileChange] = []
@@ -128,8 +131,9 @@ class ServerChange:
         if self.plan.replaces_plugins:
             # What the DBA has installed with INSTALL PLUGIN stays installed without raftctl, under its new name.
             renamed = {by_hand.CURRENT_NAMES.get(name, name) for name in self._registered}
+            is_primary = not self.before.has_source and not self.before.is_on("read_only")
             wanted = self.before.plugins if back else self.plan.plugins
-            by_hand.set_plugins(conn, wanted, registered=self._registered | renamed)
+            by_hand.set_plugins(conn, wanted, registered=self._registered | renamed, is_primary=is_primary)
             by_hand.set_variables(conn, self._of_replication(exactly=back))
 
     def restart(self, *, is_managed: bool = False) -> None:
@@ -218,7 +222,9 @@ class ServerChange:
             if not (is_detached or is_opened):
                 with primary.connect() as conn:
                     source = observe(conn)
-                if seen.holds <= source.gtid_executed | source.gtid_owned:
+                extra = seen.holds - source.gtid_executed - source.gtid_owned - self.harmless
+                self.harmless |= harmless_among(self._login, extra.restrict(seen.server_uuid))  # such as a new FLUSH
+                if extra <= self.harmless:
                     return
             what = f"{self.host.name} seems to have taken over from {primary.host.name}"
             raise RefusedError(what, reason="other-primary", hint="stop the tool that did this")

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import socket
+import subprocess
 
 import pytest
 
@@ -15,7 +16,8 @@ from raftctl.bootstrap.give_back import give_back
 from raftctl.bootstrap.run import bootstrap, examine
 from raftctl.bootstrap.set_up import stop_units
 from raftctl.client.waiting import on_all
-from raftctl.errors import HostError, RaftctlError
+from raftctl.cluster.state import Engine
+from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import load_inventory
 from raftctl.sandbox.dba_files import OptionFile
@@ -81,10 +83,10 @@ class Site:
 
 
 @contextlib.contextmanager
-def site_of(distribution, *more_options, **shape):
+def site_of(distribution, *more_options, engine=Engine.SEMI_SYNC, **shape):
     old = distribution.version < (9, 0, 0)
     options = OptionFile(hand_made.OLD_SEMI_SYNC if old else hand_made.SEMI_SYNC)
-    with start_servers(options, *more_options, settings=CALM_SETTINGS, **shape) as sandbox:
+    with start_servers(options, *more_options, settings={**CALM_SETTINGS, "engine": engine.value}, **shape) as sandbox:
         site = Site(sandbox, old_plugins=old)
         with site.shop.writing():
             yield site
@@ -147,6 +149,40 @@ def test_the_old_primary_is_restarted_after_a_switchover_and_uninstalling_gives_
         assert site.sql("db1", after_a_start) == "0\t30000\t1\t1\t1"
         assert site.sql("db2", after_a_start) == "0\t30000\t2\t0\t1"
         site.require_working()
+
+
+@pytest.mark.parametrize("engine", Engine)
+def test_replicas_with_harmless_errant_transactions_are_adopted(distribution, engine):
+    with site_of(distribution, engine=engine) as site:
+        site.sql("db3", "CREATE DATABASE by_mistake; DROP DATABASE by_mistake; ANALYZE TABLE shop.orders")
+        (found,) = failures(examine(site.cluster))
+        with pytest.raises(RefusedError) as caught:
+            bootstrap(site.cluster)
+        assert (found.what, found.fix) == (str(caught.value), caught.value.hint)
+        command = "mysql() { cat; }; " + caught.value.hint.partition("in bash: ")[2]
+        statements = subprocess.run(["bash", "-c", command], capture_output=True, text=True, check=True).stdout
+        assert statements.count("COMMIT") == 2, "only those that are not proven harmless"
+        site.sql("db2", statements)
+
+        site.sql("db1", "FLUSH SLOW LOGS; OPTIMIZE TABLE shop.orders")
+        assert failures(examine(site.cluster)) == []
+
+        def rotate_logs(step):
+            if step == "db3: changing mysqld's settings":
+                site.sql("db1", "FLUSH ERROR LOGS")
+                site.sql("db3", "FLUSH LOCAL BINARY LOGS")
+                site.sql(
+                    "db3", f"PURGE BINARY LOGS TO '{site.sql('db3', 'SHOW BINARY LOGS').splitlines()[-1].split()[0]}'"
+                )
+
+        report = bootstrap(site.cluster, progress=rotate_logs)
+        assert report.primary == "db2"
+        assert [line.partition(":")[0] for line in report.changed if "errant" in line] == ["db1", "db3"]
+        everything = ",".join(site.sql(name, "SELECT @@gtid_executed") for name in site.replicas)
+        for name in site.names:
+            assert site.sql(name, f"SELECT WAIT_FOR_EXECUTED_GTID_SET('{everything}', 30)") == "0"
+        assert not any(hand_made.was_cloned(site.sql, name) for name in site.names)
+        site.shop.wait_for_writes()
 
 
 def test_the_only_replica_that_acknowledges_is_not_restarted(distribution):
