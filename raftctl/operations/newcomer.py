@@ -17,6 +17,7 @@ from raftctl.bootstrap.checks.server_checks import check_server, server_of
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
+from raftctl.bootstrap.harmless import harmless_among
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, install, remove_old_controller, start, stop_units
@@ -26,7 +27,7 @@ from raftctl.client.waiting import poll
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
-from raftctl.errors import RaftctlError, RefusedError
+from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets
@@ -113,7 +114,12 @@ class Newcomer:
         mysql = self.found.mysql
         if mysql is None:
             return
-        if what := poll(lambda: foreign_data(mysql, read_ours()) or None, timeout=_REPORT_SECONDS):
+        harmless = GTIDSet()
+        with contextlib.suppress(MySQLError):  # its controller lets the cluster repair those that changed no data
+            login = admin_endpoint(self.host, self._cluster.admin, self._admin_password)
+            harmless = harmless_among(login, (mysql.gtid_executed - read_ours()).restrict(mysql.server_uuid))
+        rest = msgspec.structs.replace(mysql, gtid_executed=mysql.gtid_executed - harmless)
+        if what := poll(lambda: foreign_data(rest, read_ours()) or None, timeout=_REPORT_SECONDS):
             name = self.host.name
             raise RefusedError(
                 f"{name} has data that the cluster lacks, and adding {name} would delete it: {what}",
