@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import msgspec
@@ -25,6 +25,7 @@ from raftctl.controller.coordination.settings import SettingsChanger
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.backoff import ReadmissionBackoff
 from raftctl.planner.engines import rules_for
+from raftctl.planner.hand_over import next_leaders
 from raftctl.planner.lease import may_be_granted
 from raftctl.planner.outlook import outlook
 from raftctl.planner.plans import Reshape
@@ -115,6 +116,11 @@ class Leader:
         """Whether the primary has not reported for two report intervals. Also works on a follower."""
         primary = self._log.state.primary
         return bool(primary) and self.book.age(primary, self._clock()) >= 2 * self.settings.report_interval
+
+    def unheard(self, members: Iterable[str]) -> tuple[str, ...]:
+        """Return those of `members` whose reports do not arrive. Also works on a follower."""
+        now, deadline = self._clock(), self.settings.silence_deadline
+        return tuple(sorted(name for name in members if self.book.age(name, now) >= deadline))
 
     def concerns_all(self, report: MemberReport) -> bool:
         """Whether `report` comes from the primary. If there is no primary, the previous one counts."""
@@ -211,8 +217,8 @@ class Leader:
                 await self._reshape(verdict.reshape)
             if command := verdict.command or raise_version(state, view):
                 await self._propose(command)
-            if verdict.successors:
-                self._raft.hand_over(verdict.successors)
+            if successors := next_leaders(state, view, verdict):
+                self._raft.hand_over(successors)
             elif not command:
                 await self._settings.advance(self.view())
         except (NotLeader, ProposalLost, TimeoutError) as error:
