@@ -100,6 +100,7 @@ class MemberReport(msgspec.Struct, frozen=True):
         False does not prove anything: mysqld may have left earlier, and the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
     `hears_primary`: this controller receives reports from the primary's controller.
+    `unheard`: the members that are silent for this controller. None if its release does not tell.
     `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago.
     `forgot`: its host lost power with an unsynced relay log, and it has not caught up with a primary since (R13)."""
 
@@ -115,6 +116,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     lease_seconds: float | None = None  # the remaining time of the primary's lease
     unanswered_seconds: float = 0.0
     hears_primary: bool = False
+    unheard: tuple[str, ...] | None = None
     has_outside_acks: bool = False
     mysql: MySQLFacts | None = None  # None on a witness
     note: str = ""  # one line for the operator: what the controller does now, or what blocks it

@@ -68,6 +68,7 @@ class Reporter:
     def _send(self, now: float) -> None:
         report, hears = self.report(next(self._seq)), not self.leader.misses_primary()
         report = msgspec.structs.replace(report, hears_primary=hears, knows_version=CLUSTER_VERSION, long_names=True)
+        report = msgspec.structs.replace(report, unheard=self.leader.unheard(self._others))
         if self._repeats(report):
             return
         self.lease.asked(report.seq, now)

@@ -124,5 +124,6 @@ def test_a_report_says_whether_the_primary_is_heard() -> None:
         sent = reporter.leader.book.latest("db2")
         assert sent is not None
         assert sent.hears_primary is heard
+        assert sent.unheard == (("db3",) if heard else ("db1", "db3"))
         reporter.heard("db1", PRIMARY)
         reporter.report_now()
