@@ -23,7 +23,8 @@ from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 
-PREPARE_SECONDS = 2.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
+PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
+PREPARE_FAILING_SECONDS = 2.0  # the same for a replica that is lost, or reports an error
 SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if writes have been stopped for this long
 
 
@@ -149,17 +150,22 @@ def prepare_switchover(state: ClusterState, view: ClusterView) -> StopWrites | A
     """Decide whether a switchover stops writes now, waits, or aborts.
 
     Some replicas (`state.early`) change their source to the future primary before writes stop.
-    Wait up to PREPARE_SECONDS for these replicas. Abort if the future primary is unsuitable."""
+    Wait for these replicas: writes go on now, but would wait for them afterwards. Abort if the target is unsuitable."""
     assert state.phase is Phase.PREPARING
     if refusal := unfit(state, view, state.target):
         return AbortSwitchover(based_on=state.version, why=refusal.text)
     late = [m for m in state.early if not _receives_from_target(state, view, m)]
-    if late and view.waited_seconds < PREPARE_SECONDS:
+    if any(view.waited_seconds < _patience(view.up(state, m)) for m in late):
         return [Refusal(Reason.NOT_REPLICATING, f"{m} does not replicate from {state.target} yet", m) for m in late]
     why = (
         f"{', '.join(late)} did not follow {state.target} in time" if late else f"{state.target} is ready to take over"
     )
     return StopWrites(based_on=state.version, why=why)
+
+
+def _patience(report: MemberReport | None) -> float:
+    channel = report.observation.channel if report and report.observation else None
+    return PREPARE_SECONDS if channel is not None and not channel.receiver_error_code else PREPARE_FAILING_SECONDS
 
 
 def _receives_from_target(state: ClusterState, view: ClusterView, member: str) -> bool:

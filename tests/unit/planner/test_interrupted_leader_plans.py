@@ -8,7 +8,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.semi_sync.leader import decide
-from raftctl.planner.semi_sync.switchover import PREPARE_SECONDS, request_switchover
+from raftctl.planner.semi_sync.switchover import PREPARE_FAILING_SECONDS, PREPARE_SECONDS, request_switchover
 from raftctl.planner.view import ClusterView
 from tests.support.leader_views import (
     FOLLOWING,
@@ -94,6 +94,17 @@ def test_a_switchover_does_not_wait_long_for_replicas_to_follow_the_target() -> 
     assert isinstance(begin, c.BeginSwitchover)
     state = applied(STEADY, begin)
     _decided(state, a_view(state, version_seconds=PREPARE_SECONDS), c.StopWrites)
+
+
+def test_a_switchover_waits_longer_for_a_slow_replica_than_for_one_that_fails() -> None:
+    begin = ask()
+    assert isinstance(begin, c.BeginSwitchover)
+    state, waited = applied(STEADY, begin), PREPARE_FAILING_SECONDS
+    assert decide(state, a_view(state, version_seconds=waited)).command is None
+    refused = a_replica(channel=a_channel(source="db2", receiver="CONNECTING", receiver_error_code=2003))
+    reports = [a_report("db3", state=state, seen=refused)]
+    _decided(state, a_view(state, reports=reports, version_seconds=waited), c.StopWrites)
+    _decided(state, a_view(state, missing=["db3"], version_seconds=waited), c.StopWrites)
 
 
 def test_a_switchover_whose_target_is_lost_early_costs_no_epoch() -> None:
