@@ -15,6 +15,9 @@ all:
           # When too few replicas are left: strict (commits wait) | available (the number is lowered, and
           # status says so). With two data hosts the default is available: else the loss of either stops all writes
           durability_policy: strict
+          # When a replica acknowledges: memory (once it has received the transaction) | disk (after an fsync of each
+          # event: much slower). The default is for new clusters; a running one keeps its value. See docs/durability.md
+          acknowledge_from: memory
 
           # group:                             # only with `engine: group`; docs/group-replication.md explains the settings
           #   group_name: 8a94f357-aab4-11f0-9a3c-02fc00000001   # example; default: raftctl chooses one

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
 
 DECISION_SECONDS = 10.0
+SYNC_SECONDS = 30.0  # for the replicas to follow `acknowledge_from: disk`
 MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
 FIXED_TIMERS = "1.0.0"  # the only release that can share a cluster with this one, and cannot change the Raft timers
 UNCHANGED = "nothing to do: the cluster already uses these settings"
@@ -85,10 +86,12 @@ def show(options: Options) -> None:
 def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes = False) -> None:
     """Change settings of the running cluster.
 
-    Possible settings: durability, durability_policy, failover.automatic, failover.cooldown, raft.election_timeout,
-    raft.heartbeat_interval. With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
-    group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
-    write the new values into it yourself.
+    Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
+    raft.election_timeout, raft.heartbeat_interval. With `engine: group` also: group.single_primary_mode,
+    group.member_expel_timeout, group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The
+    inventory file does not change: write the new values into it yourself.
+
+    If a change raises the cluster version, the plan says so: you cannot roll back to raftctl 1.0.0 afterwards.
 
     Example: raftctl config set durability=all failover.cooldown=30s
     """
@@ -154,6 +157,7 @@ def _in_editor(text: bytes) -> bytes:
 
 
 def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
+    from raftctl.client.acknowledging import wait_until_synced
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import require_operator
     from raftctl.cluster.request_bodies import SettingsRequest
@@ -166,15 +170,42 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
     settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, wanted(state))
     _check_timers(now, state, settings)
     after = as_written(settings, state.engine)
-    plan = _differences(as_written(state.settings, state.engine), after)
+    plan = _differences(as_written(state.settings, state.engine), after) + _consequences(now, state, settings)
     question = f"Change these settings of {cluster.name}?"
     if not approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
         return
     if plan:
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
-    value = {"changed": bool(plan), "settings": after}
+    late = []
+    if (state.settings.acknowledge_from, settings.acknowledge_from) == ("memory", "disk"):
+        late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
+    version = max(state.cluster_version, settings.needs_version)
+    value = {"changed": bool(plan), "settings": after, "cluster_version": version, "not_yet_synced": late}
     result(plan or [UNCHANGED], value, options.output)
+    if late:
+        text = f"the setting is changed, but {', '.join(late)} may still acknowledge from memory: see `raftctl status`"
+        line(text, "yellow", label="warning: ", file=sys.stderr)
+
+
+def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
+    """Return what the operator must know before the change. Raises RefusedError, also in a dry run."""
+    from raftctl.cluster.durability import describe_storage
+    from raftctl.cluster.versions import FIRST_RELEASE
+
+    is_new = wanted.acknowledge_from != state.settings.acknowledge_from
+    lines = [describe_storage(wanted)] if is_new and wanted.durability != "async" else []
+    if (version := wanted.needs_version) <= state.cluster_version:
+        return lines
+    if is_new and wanted.durability == "async":
+        text = "acknowledge_from has no effect with `durability: async`: no replica acknowledges"
+        raise RefusedError(text, reason="invalid-settings", hint="set it together with another durability")
+    # As the leader, that release would drop a setting that it does not know, and report success.
+    if old := [row.name for row in now.members if row.raftctl_version == FIRST_RELEASE]:
+        text = f"this change needs cluster version {version}, but raftctl {FIRST_RELEASE} runs on {', '.join(old)}"
+        raise RefusedError(text, reason="needs-upgrade", hint="upgrade all members with `raftctl bootstrap`")
+    rise = f"cluster version: {state.cluster_version} -> {version}"
+    return [*lines, f"{rise}. This ends the way back to raftctl {FIRST_RELEASE}; `config undo` does not restore it"]
 
 
 def _check_timers(now: ClusterStatus, state: ClusterState, wanted: Settings) -> None:

@@ -110,7 +110,9 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
     ]
     notices = [Text(f"{', '.join(one.members)}: {one.text} ({one.requirement})") for one in status.notices]
     below = [*issues, *notices, *outsiders, *_mixed_versions(status), *_pending_restarts(status), *saved]
-    return Group(summary, Text(_now(), "dim"), Text(""), members, *([Text(""), *below] if below else []))
+    where = status.durability.acknowledge_from if status.durability.required_acks else None
+    note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")
+    return Group(summary, note, Text(""), members, *([Text(""), *below] if below else []))
 
 
 def _mixed_versions(status: ClusterStatus) -> list[Text]:

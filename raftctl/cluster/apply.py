@@ -17,7 +17,7 @@ from raftctl.cluster.codec import unpack
 from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEntry, MemberRole, Pause, Phase
-from raftctl.cluster.versions import require_known
+from raftctl.cluster.versions import unwrap
 
 replace = msgspec.structs.replace
 Handler = Callable[[ClusterState, Any], ClusterState | Rejection]
@@ -49,10 +49,8 @@ def apply(state: ClusterState, command: c.AnyCommand, index: int) -> tuple[Clust
 
 
 def apply_entry(state: ClusterState, data: bytes, index: int) -> tuple[ClusterState, Outcome]:
-    """Decode and apply a log entry. Raises LaterFormatError if it makes the cluster too new for this program."""
-    state, outcome = apply(state, unpack(data, c.AnyCommand), index)
-    require_known(state)
-    return state, outcome
+    """Decode and apply a log entry. Raises LaterFormatError if it is too new for this program."""
+    return apply(state, unpack(unwrap(data), c.AnyCommand), index)
 
 
 def _handler(state: ClusterState, command: c.AnyCommand) -> Handler:
@@ -67,6 +65,8 @@ def _general_rejection(state: ClusterState, command: c.AnyCommand) -> Rejection 
         return Rejection.NOT_INITIALIZED
     if isinstance(command, c.Decision) and command.based_on != state.version:
         return Rejection.STALE
+    if command.needs_version > state.cluster_version and not isinstance(command, c.RaiseVersion):
+        return Rejection.NEEDS_UPGRADE
     return None
 
 
@@ -97,11 +97,13 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
         return Rejection.INVALID_MEMBER
     if membership.share_a_name_or_address(command.members):
         return Rejection.ADDRESS_IN_USE
-    if not are_valid_settings(command.settings, data):
+    if not are_valid_settings(command.settings, data, command.engine):
         return Rejection.INVALID_SETTINGS
     if command.primary not in data or command.primary not in command.sync_set or not set(command.sync_set) <= data:
         return Rejection.INVALID_SET
     created = replace(state, cluster=command.cluster, engine=command.engine, members=members, settings=command.settings)
+    if command.needs_version > state.cluster_version:
+        created = replace(created, cluster_version=command.needs_version, raised_by=command.program)
     return _ENGINES[command.engine][c.InitCluster](created, command)
 
 
@@ -155,7 +157,7 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
     fixed = ("election_timeout", "heartbeat_interval", "group_name")
     if any(getattr(command.settings, name) != getattr(state.settings, name) for name in fixed):
         return Rejection.INVALID_SETTINGS
-    if not are_valid_settings(command.settings, state.lasting_data_members):
+    if not are_valid_settings(command.settings, state.lasting_data_members, state.engine):
         return Rejection.INVALID_SETTINGS
     after = replace(
         state,

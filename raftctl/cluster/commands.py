@@ -56,7 +56,7 @@ class Decision(Command, frozen=True, kw_only=True):
 
 
 class InitCluster(Command, frozen=True, kw_only=True, tag="init-cluster"):
-    """Create the cluster. Rejected if it exists already."""
+    """Create the cluster, with the cluster version that its settings need. Rejected if it exists already."""
 
     cluster: str
     engine: Engine
@@ -68,6 +68,11 @@ class InitCluster(Command, frozen=True, kw_only=True, tag="init-cluster"):
     required_acks: int
     adopts_group: bool = False  # the members in `sync_set` already form a running MySQL group
     xcom_addresses: dict[str, str] = {}  # see ClusterState
+    program: str = ""  # the version of raftctl that creates it
+
+    @property
+    def needs_version(self) -> int:
+        return self.settings.needs_version
 
 
 class BeginFailover(Decision, frozen=True, kw_only=True, tag="begin-failover"):
@@ -200,6 +205,10 @@ class ChangeSettings(Command, frozen=True, kw_only=True, tag="change-settings"):
     replaces: int
     settings: Settings
 
+    @property
+    def needs_version(self) -> int:
+        return self.settings.needs_version
+
 
 class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
     """Add a member. Its `uid` must be new.
@@ -273,10 +282,10 @@ class CompleteRebuild(Decision, frozen=True, kw_only=True, tag="complete-rebuild
     member: str
 
 
-class RaiseVersion(Decision, frozen=True, kw_only=True, tag="raise-version"):
+class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise-version"):
     """Raise the cluster version. `program` is the leader's version of raftctl.
 
-    These fields never change: they tell a program that is too old why it cannot go on."""
+    It is no `Decision`, which could be stale: once it is in the log, an older program cannot read the log."""
 
     version: int
     program: str

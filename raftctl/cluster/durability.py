@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from raftctl.cluster.state import ClusterState, Settings
+from raftctl.cluster.state import ClusterState, Engine, Settings
 from raftctl.errors import UsageError
 
 
@@ -41,11 +41,23 @@ def describe(settings: Settings, data_members: Collection[str]) -> str:
     return f"each write waits for {replicas}; if too few are left, writes {fewer}"
 
 
-def are_valid_settings(settings: Settings, data_members: Collection[str]) -> bool:
+def describe_storage(settings: Settings) -> str:
+    """Say what `acknowledge_from` means for the application's writes."""
+    if settings.acknowledge_from == "memory":
+        return (
+            "replicas acknowledge from memory, and sync their relay logs about once a second; "
+            "after a power cut on them, a failover may have to wait for the primary"
+        )
+    return "replicas sync each event to disk before they acknowledge, which limits the write throughput"
+
+
+def are_valid_settings(settings: Settings, data_members: Collection[str], engine: Engine = Engine.SEMI_SYNC) -> bool:
     """Whether the settings are valid for a cluster with these data members.
 
     Invalid settings must never enter the cluster state: every leader would fail on them, permanently."""
     if settings.durability_policy not in ("strict", "available"):
+        return False
+    if settings.acknowledge_from != "disk" and (settings.acknowledge_from, engine) != ("memory", Engine.SEMI_SYNC):
         return False
     times = (settings.failover_cooldown, settings.heartbeat_interval, settings.election_timeout)
     if not all(map(math.isfinite, times)) or settings.failover_cooldown < 0:

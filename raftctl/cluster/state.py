@@ -74,6 +74,10 @@ class ServerCertificate(msgspec.Struct, frozen=True):
     authority: bytes = b""
 
 
+FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
+SETTING_VERSIONS = {"acknowledge_from": 3}  # the cluster version that any value but the default needs
+
+
 class Settings(msgspec.Struct, frozen=True):
     """The cluster's settings for durability, failover and timing. Times are in seconds."""
 
@@ -92,6 +96,13 @@ class Settings(msgspec.Struct, frozen=True):
     group_unreachable_majority_timeout: int = 0
     group_exit_state_action: str = "READ_ONLY"
     group_consistency: str = "BEFORE_ON_PRIMARY_FAILOVER"
+
+    @property
+    def needs_version(self) -> int:
+        """The lowest cluster version that can hold these settings (`raftctl.cluster.versions`)."""
+        usual = Settings()
+        needed = (number for name, number in SETTING_VERSIONS.items() if getattr(self, name) != getattr(usual, name))
+        return max(needed, default=FIRST_CLUSTER_VERSION)
 
     @property
     def lease_ttl(self) -> float:
@@ -144,7 +155,6 @@ class HistoryEntry(msgspec.Struct, frozen=True):
 
 
 HISTORY_LIMIT = 1000
-FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
 
 
 class ClusterState(msgspec.Struct, frozen=True):

@@ -433,6 +433,7 @@ def _durability(state: ClusterState | None) -> Durability:
         policy=state.settings.durability_policy,
         required_acks=state.required_acks,
         sync_set=state.sync_set,
+        acknowledge_from=state.settings.acknowledge_from if state.engine is Engine.SEMI_SYNC else None,
     )
 
 

@@ -212,6 +212,7 @@ class Durability(msgspec.Struct, frozen=True):
     policy: str | None = None
     required_acks: int | None = None
     sync_set: tuple[str, ...] | None = None
+    acknowledge_from: str | None = None  # None with the engine `group`, which has no such setting
 
 
 class PauseInfo(msgspec.Struct, frozen=True):
@@ -269,7 +270,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     pause: PauseInfo | None = None
     failures_tolerated: int = 0
     at_risk: AtRisk = AtRisk()
-    cluster_version: int | None = None  # rises once all members run a raftctl that knows a higher one
+    cluster_version: int | None = None  # rises when a setting needs it; an older raftctl cannot run the cluster then
     outsiders: tuple[Outsider, ...] = ()
     failover_automatic: bool | None = None  # the setting `failover.automatic`
     group_mode: str | None = None

@@ -73,9 +73,11 @@ def group_settings(top: Fields, engine: Engine) -> dict[str, Any]:
 def with_kept(cluster: ClusterInventory, running: Settings) -> Settings:
     """Return the inventory's settings, completed with values from `running`.
 
-    `running` supplies only the Group Replication settings that the inventory omits. So a group keeps its values."""
+    `running` supplies what the inventory omits of the Group Replication settings, and of `acknowledge_from`, whose
+    default is for new clusters only."""
     kept = {field: getattr(running, field) for field in _FIELDS.values() if field not in cluster.group_settings}
-    return msgspec.structs.replace(cluster.settings, **kept)
+    named = "" if running.durability == "async" else cluster.acknowledge_from
+    return msgspec.structs.replace(cluster.settings, acknowledge_from=named or running.acknowledge_from, **kept)
 
 
 def _word(section: Fields, name: str, words: tuple[str, ...], default: str) -> str:

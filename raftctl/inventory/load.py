@@ -42,6 +42,7 @@ from raftctl.inventory.yaml_file import parse_yaml
 SETTINGS = {
     "durability": "durability",
     "durability_policy": "durability_policy",
+    "acknowledge_from": "acknowledge_from",
     "failover.automatic": "failover_automatic",
     "failover.cooldown": "failover_cooldown",
     "raft.election_timeout": "election_timeout",
@@ -192,7 +193,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
         values["raft.heartbeat_interval"] = None
     for name, value in {**values, **changes}.items():
-        if name not in known:
+        if name not in known and name not in SETTINGS:
             refuse_group_setting(where, name)
             hint = suggestion(name, known)
             fault((*where, *name.split(".")), "is not a setting that can change while the cluster runs", hint=hint)
@@ -202,6 +203,8 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     checked = _cluster(cluster, tree, path, Fields(section, where))
     relations.check({cluster: checked})
     after = msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
+    if checked.acknowledge_from:  # with `durability: async`, only a new cluster ignores it
+        after = msgspec.structs.replace(after, acknowledge_from=checked.acknowledge_from)
     if [*map(format_duration, times_of(after))] == [*map(format_duration, times_of(running))]:
         return with_times(after, *times_of(running))  # writing and reading a time may change its last digit
     if math.isclose(after.heartbeat_interval, usual := default_heartbeat(after.election_timeout)):
@@ -210,7 +213,9 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
 
 
 def _changeable(engine: Engine) -> dict[str, str]:
-    return SETTINGS | (GROUP_SETTINGS if engine is Engine.GROUP else {})
+    if engine is not Engine.GROUP:
+        return SETTINGS
+    return {name: field for name, field in SETTINGS.items() if name != "acknowledge_from"} | GROUP_SETTINGS
 
 
 def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...]) -> None:
@@ -258,24 +263,29 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     engine = top.choice("engine", Engine.SEMI_SYNC)
     group = group_settings(top, engine)
     election_timeout = raft.duration("election_timeout", 1.0, low=ELECTION_TIMEOUT_MIN)
+    durability = top.text(
+        "durability",
+        "majority",
+        pattern=r"majority|all|async|[1-9][0-9]{0,2}",
+        form="majority, all, async or a number of replica acknowledgements",
+    )
+    acknowledge_from = _acknowledge_from(top, engine)
+    # Where it has no effect, a new cluster gets the value that needs no later cluster version.
+    has_acks = engine is Engine.SEMI_SYNC and durability != "async"
     cluster = ClusterInventory(
         name=name,
         path=path,
         hosts=hosts,
         engine=engine,
         settings=Settings(
-            durability=top.text(
-                "durability",
-                "majority",
-                pattern=r"majority|all|async|[1-9][0-9]{0,2}",
-                form="majority, all, async or a number of replica acknowledgements",
-            ),
+            durability=durability,
             durability_policy=top.text(
                 "durability_policy",
                 default_policy(data_names(hosts)),
                 pattern="strict|available",
                 form="strict or available",
             ),
+            acknowledge_from=(acknowledge_from or "memory") if has_acks else "disk",
             failover_automatic=failover.boolean("automatic", True),
             failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
             election_timeout=election_timeout,
@@ -285,6 +295,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
             **group,
         ),
         group_settings=group,
+        acknowledge_from=acknowledge_from,
         log_batch_size=raft.integer("log_batch_size", 100, low=1, high=10_000),
         monitoring=monitoring.boolean("enabled", True),
         admin=admin,
@@ -293,6 +304,14 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     for section in (top, raft, failover, monitoring, hooks):
         section.done()
     return cluster
+
+
+def _acknowledge_from(top: Fields, engine: Engine) -> str:
+    named = top.text("acknowledge_from", "", pattern="memory|disk", form="memory or disk")
+    if engine is Engine.GROUP and named == "disk":
+        hint = "remove it, or use `engine: semi-sync`: see docs/durability.md"
+        top.fault("acknowledge_from", "cannot be disk: a MySQL group always acknowledges from memory", hint=hint)
+    return "" if engine is Engine.GROUP else named
 
 
 def _host(

@@ -120,6 +120,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     engine: Engine
     settings: Settings  # initial settings for a new cluster; a running cluster keeps its settings in the Raft log
     group_settings: dict[str, Any] = {}  # only the values set in the section `group`, keyed by field of `Settings`
+    acknowledge_from: str = ""  # as the inventory names it; "" if it does not, and with the engine `group`
     log_batch_size: int
     monitoring: bool
     admin: AdminLogin

@@ -16,6 +16,7 @@ def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
     flat = {
         "engine": cluster.engine.value,
         **as_written(settings, cluster.engine),
+        **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
         **({"group.group_name": settings.group_name} if settings.group_name else {}),
         "raft.log_batch_size": cluster.log_batch_size,
         "monitoring.enabled": cluster.monitoring,

@@ -1,23 +1,28 @@
-"""When the leader raises the cluster version (`cluster/versions.py`), and what must wait for an upgrade."""
+"""When the leader may raise the cluster version (`cluster/versions.py`), and what must wait for an upgrade."""
 
 from __future__ import annotations
 
 from raftctl import __version__
 from raftctl.cluster.commands import RaiseVersion
 from raftctl.cluster.names import is_long
-from raftctl.cluster.state import ClusterState, Member, Phase
+from raftctl.cluster.state import ClusterState, Member
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 
 
-def raise_version(state: ClusterState, view: ClusterView) -> RaiseVersion | None:
-    """Return the command if every member, voting or not, reports now that it knows a higher version."""
-    reports = [view.report(state, name) for name in state.members]
-    known = min((report.knows_version if report else 0 for report in reports), default=0)
-    if state.phase is not Phase.STEADY or known <= state.cluster_version:
-        return None
-    why = f"all members know cluster version {known}"
-    return RaiseVersion(based_on=state.version, version=known, program=__version__, why=why)
+def raise_version(state: ClusterState, view: ClusterView, version: int, *, by: str) -> RaiseVersion | list[Refusal]:
+    """Return the command if every member, voting or not, reports now that it knows `version`."""
+    refusals = []
+    for name in state.members:
+        if (report := view.report(state, name)) is None:
+            text = f"{name} does not answer, and this change needs every member to know cluster version {version}"
+            hint = f"start it. If it is lost for good, run `raftctl member remove {name}`"
+            refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, hint))
+        elif report.knows_version < version:
+            text = f"the raftctl on {name} is too old for cluster version {version}, which this change needs"
+            refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, "upgrade it with `raftctl bootstrap`"))
+    why = f"a change of the settings needs cluster version {version}"
+    return refusals or RaiseVersion(version=version, program=__version__, why=why, by=by)
 
 
 def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Refusal]:

@@ -8,6 +8,7 @@ import functools
 
 import pytest
 
+from raftctl.cluster.state import SETTING_VERSIONS, Settings
 from tests.compatibility import describe
 from tests.compatibility.recorded import VERSIONS, lines, lost, newly_required, number, starting
 
@@ -74,3 +75,11 @@ def test_what_a_release_cannot_apply_needs_a_later_cluster_version(version: str)
         if line not in known
     }
     assert too_early == set()
+
+
+@pytest.mark.parametrize("version", PEERS)
+def test_a_setting_that_a_release_lacks_needs_a_later_cluster_version(version: str) -> None:
+    known = lines(version, "schema")
+    stored = {line.split()[0] for line in starting("stored", known)}
+    new = {name for name in Settings.__struct_fields__ if f"snapshot.settings.{name}" not in stored}
+    assert new == {name for name, needed in SETTING_VERSIONS.items() if needed > number("cluster-version", known)}

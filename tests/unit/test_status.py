@@ -71,6 +71,7 @@ def test_json_has_the_documented_fields():
         "policy": "strict",
         "required_acks": 1,
         "sync_set": ["db1", "db2", "db3"],
+        "acknowledge_from": "disk",
     }
     db2 = document["members"][1]
     assert set(db2) >= {"name", "role", "address", "api", "via", "raft", "mysql"}

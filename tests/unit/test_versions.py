@@ -13,16 +13,17 @@ from raftctl import __version__
 from raftctl.bootstrap.existing_cluster import newest_state, refuse_later_cluster
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.codec import from_json, pack, unpack
+from raftctl.cluster.codec import from_json, unpack
 from raftctl.cluster.rejection import Rejection
-from raftctl.cluster.state import MemberRole, Phase
-from raftctl.cluster.versions import CLUSTER_VERSION
+from raftctl.cluster.state import MemberRole
+from raftctl.cluster.versions import CLUSTER_VERSION, wrap
 from raftctl.consensus.types import Entry, EntryKind
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.known_members import MemberList, MembersFile
 from raftctl.errors import LaterFormatError
 from raftctl.formats import FORMAT
 from raftctl.member_files import clone_mark, config, incarnation
+from raftctl.planner.refusal import Reason
 from raftctl.planner.versions import raise_version
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import FORMAT_VERSION, encode_record, read_log
@@ -34,38 +35,32 @@ NEXT = CLUSTER_VERSION + 1
 STATE = a_state(
     members=[a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)], cluster_version=CLUSTER_VERSION
 )
-RAISE = c.RaiseVersion(based_on=STATE.version, version=NEXT, program="9.1.0")
+RAISE = c.RaiseVersion(version=NEXT, program="9.1.0")
 
 
-def decided(knows, *, state=STATE, **view):
-    reports = [replace(a_report(name, state=state), knows_version=number) for name, number in knows.items()]
-    return raise_version(state, a_view(state, reports=reports, **view))
+def decided(knows, **view):
+    reports = [replace(a_report(name, state=STATE), knows_version=number) for name, number in knows.items()]
+    return raise_version(STATE, a_view(STATE, reports=reports, **view), NEXT, by="ann")
 
 
-def test_the_version_rises_to_the_lowest_that_the_members_know():
-    command = decided({"db1": NEXT + 1, "db2": NEXT, "w1": NEXT + 2})
-    state, _ = apply(STATE, command, 1)
+def test_the_version_rises_only_as_far_as_it_is_needed():
+    state, _ = apply(STATE, decided({"db1": NEXT + 1, "db2": NEXT + 1, "w1": NEXT + 2}), 1)
     assert (state.cluster_version, state.raised_by) == (NEXT, __version__)
-    assert decided(dict.fromkeys(STATE.members, NEXT), state=state) is None
 
 
 @pytest.mark.parametrize("member", STATE.members)
 def test_one_old_or_silent_member_keeps_the_version(member):
     upgraded = dict.fromkeys(STATE.members, NEXT)
-    assert decided(upgraded | {member: CLUSTER_VERSION}) is None
-    assert decided(upgraded, missing=[member]) is None
-    assert decided(upgraded, ages={member: 60.0}) is None
+    for refusals in (
+        decided(upgraded | {member: CLUSTER_VERSION}),
+        decided(upgraded, missing=[member]),
+        decided(upgraded, ages={member: 60.0}),
+    ):
+        assert [(one.reason, one.member) for one in refusals] == [(Reason.NEEDS_UPGRADE, member)]
 
 
-def test_the_version_does_not_rise_during_a_change_of_primary():
-    assert decided(dict.fromkeys(STATE.members, NEXT), state=replace(STATE, phase=Phase.FAILOVER)) is None
-
-
-def test_the_version_never_falls_and_does_not_rise_past_a_new_member():
+def test_the_version_never_falls():
     assert apply(STATE, replace(RAISE, version=CLUSTER_VERSION - 1), 1)[1].rejection is Rejection.NOTHING_TO_DO
-    added, _ = apply(STATE, c.AddMember(based_on=STATE.version, member=replace(a_member("db4"), uid="u4")), 1)
-    assert "db4" in added.members
-    assert apply(added, RAISE, 2)[1].rejection is Rejection.STALE
 
 
 class Later(c.PauseFailover, frozen=True, kw_only=True, tag="later"):
@@ -76,7 +71,7 @@ class Later(c.PauseFailover, frozen=True, kw_only=True, tag="later"):
 
 class Proposals(list):
     async def propose(self, data, timeout):
-        self.append(unpack(data, dict)["command"])
+        self.append(unpack(unpack(data, dict)["content"], dict)["command"])
 
 
 async def test_a_command_of_a_later_version_reaches_the_log_only_after_the_rise():
@@ -90,14 +85,14 @@ async def test_a_command_of_a_later_version_reaches_the_log_only_after_the_rise(
     assert proposed == ["raise-version", "later"]
 
 
-def test_a_program_that_is_too_old_stops_at_the_rise_and_names_the_release():
+def test_a_program_that_is_too_old_stops_at_the_rise_and_names_the_release(monkeypatch):
+    monkeypatch.setattr("raftctl.cluster.versions.__version__", "9.1.0")
     log = ClusterLog()
     log.state = STATE
-    assert log.apply(Entry(1, 1, EntryKind.COMMAND, pack(replace(RAISE, based_on=0)))).rejection is Rejection.STALE
     with pytest.raises(LaterFormatError, match=r"raftctl 9\.1\.0"):
-        log.apply(Entry(2, 1, EntryKind.COMMAND, pack(RAISE)))
+        log.apply(Entry(2, 1, EntryKind.COMMAND, wrap(RAISE, NEXT)))
     with pytest.raises(LaterFormatError, match=r"raftctl 9\.1\.0"):
-        log.load_snapshot(pack({"phase": "a new phase", "cluster_version": NEXT, "raised_by": "9.1.0"}))
+        log.load_snapshot(wrap({"phase": "a new phase"}, NEXT))
     assert log.state == STATE
 
 

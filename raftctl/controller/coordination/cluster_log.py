@@ -8,14 +8,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from raftctl.cluster.apply import Outcome, apply_entry
-from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import AnyCommand, RaiseVersion
+from raftctl.cluster.apply import Outcome, apply, apply_entry
+from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.events import Event
-from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase
 from raftctl.cluster.timers import Timers, in_force, newest, unchanged
-from raftctl.cluster.versions import read_snapshot
+from raftctl.cluster.versions import read_snapshot, wrap
 from raftctl.consensus.types import Entry
 from raftctl.raftnode.raft_node import RaftNode
 
@@ -69,7 +67,7 @@ class ClusterLog:
         return outcome
 
     def take_snapshot(self) -> bytes:
-        return pack(self.stored)
+        return wrap(self.stored, self.stored.cluster_version)
 
     def load_snapshot(self, data: bytes) -> None:
         """Replace the state by a snapshot: at the start, or if this node is far behind."""
@@ -110,8 +108,12 @@ class ClusterLog:
 
         Raises NotLeader, ProposalLost or TimeoutError. After a TimeoutError, the command may still take effect."""
         assert self._raft is not None
-        if command.needs_version > self.state.cluster_version and not isinstance(command, RaiseVersion):
-            return Outcome(Rejection.NEEDS_UPGRADE)
+        # Even a rejected entry stays in the log, where a program of the present cluster version would stop at it.
+        if (
+            command.needs_version > self.state.cluster_version
+            and not (trial := apply(self.state, command, 0)[1]).applied
+        ):
+            return trial
         stamped = msgspec.structs.replace(command, at_ms=int(time.time() * 1000))
-        outcome: Outcome = await self._raft.propose(pack(stamped), PROPOSE_TIMEOUT)
+        outcome: Outcome = await self._raft.propose(wrap(stamped, command.needs_version), PROPOSE_TIMEOUT)
         return outcome

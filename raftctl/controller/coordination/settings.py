@@ -6,6 +6,7 @@ import asyncio
 
 import msgspec
 
+from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import ChangeSettings
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.timers import times_of, with_times
@@ -13,6 +14,7 @@ from raftctl.consensus.types import NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.operations import OUTCOME_UNKNOWN, OperationResult, refused, rejected
 from raftctl.planner.timers import begin_change, next_step, refuse_change
+from raftctl.planner.versions import raise_version
 from raftctl.planner.view import ClusterView
 from raftctl.raftnode.raft_node import ProposalLost
 
@@ -39,6 +41,8 @@ class SettingsChanger:
             alone = retimes and others == log.stored.settings
             if not alone:
                 stored = msgspec.structs.replace(command, replaces=log.stored.settings_number, settings=others)
+                if refusal := await self._raise_version_for(stored, view):
+                    return refusal
                 if rejection := (await log.propose(stored)).rejection:
                     return rejected(rejection)
             if retimes:
@@ -53,6 +57,19 @@ class SettingsChanger:
                     stale = outcome.rejection or Rejection.STALE
                     return rejected(stale) if alone else _by_half("another change of them came first")
             return OperationResult(applied=True, index=log.applied_index)
+
+    async def _raise_version_for(self, command: ChangeSettings, view: ClusterView) -> OperationResult | None:
+        """Raise the cluster version if `command` needs that. Return why not, None if the command can follow."""
+        state, version = self._log.stored, command.needs_version
+        if version <= state.cluster_version:
+            return None
+        # The version never falls, so it must not rise for a change that fails anyway.
+        if rejection := apply(msgspec.structs.replace(state, cluster_version=version), command, 0)[1].rejection:
+            return rejected(rejection)
+        if isinstance(rise := raise_version(state, view, version, by=command.by), list):
+            return refused(rise)
+        await self._log.propose(rise)
+        return None
 
     async def advance(self, view: ClusterView) -> None:
         """Write the next step of a change of the timers, if one is due."""

@@ -79,7 +79,7 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
         case c.LearnCertificate:
             return c.LearnCertificate(member=name, certificate=ServerCertificate(draw(st.binary(max_size=1))))
         case c.RaiseVersion:
-            return c.RaiseVersion(based_on=based_on, version=draw(st.integers(1, 4)), program="9.0.0")
+            return c.RaiseVersion(version=draw(st.integers(1, 4)), program="9.0.0")
         case c.Record:
             return c.Record(kind="note", member=name, epoch=1)
         case c.ChangeSettings:

@@ -1,0 +1,56 @@
+"""`config set acknowledge_from`: the plan, the refusals, and the wait for the replicas."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.member_facts import healthy, replace, with_mysql, with_state
+
+DISK = healthy()
+SETTINGS = DISK["db1"].state.settings
+MEMORY = with_state(DISK, settings=replace(SETTINGS, acknowledge_from="memory"), cluster_version=3)
+
+
+def running(answers, **versions):
+    return {name: replace(facts, version=versions.get(name, "1.1.0")) for name, facts in answers.items()}
+
+
+def test_the_plan_says_that_the_way_back_ends_and_status_shows_the_setting(orders, raftctl):
+    orders.serve(running(DISK))
+    plan = json.loads(raftctl("config", "set", "acknowledge_from=memory", "--dry-run", "-o", "json").stdout)["plan"]
+    assert plan[0] == "acknowledge_from: disk -> memory"
+    assert plan[-1].startswith("cluster version: 2 -> 3. This ends the way back to raftctl 1.0.0")
+    assert orders.posts() == []
+    assert json.loads(raftctl("status", "-o", "json").stdout)["durability"]["acknowledge_from"] == "disk"
+
+
+@pytest.mark.parametrize(
+    ("versions", "others", "named"), [({"db3": "1.0.0"}, (), "db3"), ({}, ("durability=async",), "async")]
+)
+def test_the_version_is_not_raised_in_vain(orders, raftctl, versions, others, named):
+    orders.serve(running(DISK, **versions))
+    done = raftctl("config", "set", "acknowledge_from=memory", *others, "--yes")
+    assert (done.returncode, named in done.stderr, orders.posts()) == (1, True, [])
+
+
+@pytest.mark.parametrize("late", [[], ["db3"]])
+def test_a_change_to_disk_waits_for_the_replicas_and_names_a_late_one(orders, raftctl, late):
+    after = with_state(MEMORY, settings=SETTINGS, settings_number=1)
+    for name in late:
+        mysql = after[name].report.mysql
+        unsynced = replace(mysql.observation, relay_log_synced=False)
+        after[name] = with_mysql(after[name], replace(mysql, observation=unsynced))
+
+    def accept(_):
+        for name, facts in after.items():
+            looks = iter([MEMORY[name]] * 2)
+            orders.controllers[name].replies["GET /v1/member"] = lambda _, a=looks, b=facts: (200, next(a, b))
+        return 200, {"applied": True}
+
+    orders.serve(MEMORY)
+    orders.everyone("POST /v1/settings", accept)
+    done = raftctl("config", "set", "acknowledge_from=disk", "--yes", "--timeout", "3s", "-o", "json")
+    assert (done.returncode, json.loads(done.stdout)["not_yet_synced"]) == (0, late)
+    assert ("db3" in done.stderr) == bool(late)
