@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import __version__
 from raftctl.bootstrap.existing_group import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
@@ -167,6 +168,7 @@ def _first_entry(cluster: ClusterInventory, conn: Connection, *, primary: str, b
     return InitCluster(
         at_ms=int(time.time() * 1000),
         by=by,
+        program=__version__,
         cluster=cluster.name,
         engine=cluster.engine,
         members=tuple(cluster.members().values()),

@@ -75,6 +75,8 @@ def plan_host(
         settings=settings,
         joins=found.config.joins if found.config else joins,
     )
+    if found.config:  # the controller writes this key
+        config = msgspec.structs.replace(config, no_rollback_to=found.config.no_rollback_to)
     files = missing_files(reach(host), _files(config, host, credentials, now=now))
     system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
     return HostPlan(

@@ -366,6 +366,8 @@ class _Bootstrap:
             settings = self._cluster.settings
             meaning = durability.describe(settings, data_names(self._cluster.hosts))
             self._note([f"{meaning} (durability_policy: {settings.durability_policy})"])
+            if durability.required_acks(settings, data_names(self._cluster.hosts)):
+                self._note([f"{durability.describe_storage(settings)} (acknowledge_from: {settings.acknowledge_from})"])
 
     def _note(self, lines: Iterable[str]) -> None:
         self._report.changed += lines

@@ -17,12 +17,13 @@ from raftctl.hosts.reach import services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.config import Secrets
-from raftctl.mysql import replication
+from raftctl.mysql import by_hand, replication
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.clone import AfterClone, CloneProgress, clone_from, clone_progress
 from raftctl.mysql.observe import observe
+from raftctl.mysql.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication import Source, stop_replica
 from raftctl.mysql.variables import gtid_executed
 
@@ -117,6 +118,8 @@ def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progres
         raise RaftctlError(f"{host.name}: cannot confirm that the CLONE has finished: {last}", hint=hint)
     if last.state != "Completed":
         raise RaftctlError(f"{host.name}: CLONE from {donor.name} {last.state.lower()}: {last.error}", hint=hint)
+    with log_in(endpoint) as conn:  # it has started with sync_relay_log = 1, and could not catch up with a busy donor
+        by_hand.set_variables(conn, {"sync_relay_log": str(UNSYNCED_EVENTS)})
 
 
 def _result(endpoint: Endpoint) -> CloneProgress | str:

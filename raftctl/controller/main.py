@@ -11,6 +11,7 @@ import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from raftctl.controller import rollback_guard
 from raftctl.controller.api.api_port import serving
 from raftctl.controller.api.routes import Api
 from raftctl.controller.certificates import Contexts
@@ -34,7 +35,7 @@ def run(config_path: Path) -> None:
     set_rounds(config.cluster_id)
     _allow_all_files()
     try:
-        asyncio.run(_serve(config, secrets))
+        asyncio.run(_serve(config, secrets, config_path))
     except RaftctlError:
         raise
     except Exception:
@@ -48,12 +49,13 @@ def _allow_all_files() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-async def _serve(config: ControllerConfig, secrets: Secrets | None) -> None:
+async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path: Path) -> None:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     node = Node(config, secrets)
+    rollback_guard.guard(config_path, node.log)
     async with _api(node, config):
         running = asyncio.create_task(node.run())
         stopping = asyncio.create_task(stop.wait())

@@ -64,7 +64,8 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     `node` is this member's name. `peers` are all members, including `node`. `hooks` maps events to programs.
     `directory` contains the controller's log and state. `cluster_id` distinguishes clusters with the same name.
     On a member without MySQL (a witness), `mysql` is None and `secrets_file` is empty.
-    `joins`: this member was added to a running cluster. It may vote only after the Raft log makes it a voter."""
+    `joins`: this member was added to a running cluster. It may vote only after the Raft log makes it a voter.
+    `no_rollback_to`: present once the cluster is too new for 1.0.0 (`raftctl.controller.rollback_guard`)."""
 
     cluster: str
     cluster_id: str
@@ -80,6 +81,7 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     monitoring: bool = True
     hooks: dict[str, str] = {}
     joins: bool = False
+    no_rollback_to: str | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         if self.node not in self.peers:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from typing import Any, Final
 
 import msgspec
 
 from raftctl.cluster.codec import from_json
-from raftctl.cluster.commands import InitCluster
-from raftctl.cluster.state import Member
+from raftctl.cluster.commands import ChangeSettings, InitCluster
+from raftctl.cluster.request_bodies import SettingsRequest
+from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Member
 from raftctl.controller.api.http_server import web
 from raftctl.member_files.config import ControllerConfig
 from raftctl.migrations.old_names import todays_body
@@ -29,6 +31,22 @@ async def read_body(request: web.Request, kind: type[Any]) -> Any:
         return from_json(todays_body(request.path, body or b"{}", kind.__struct_fields__), kind)
     except (msgspec.DecodeError, ValueError) as error:
         raise web.HTTPBadRequest(text=str(error)) from None
+
+
+class _NamedSettings(msgspec.Struct):
+    settings: dict[str, msgspec.Raw]
+
+
+async def read_settings(request: web.Request, state: ClusterState) -> ChangeSettings:
+    """Read a change of the settings. Raises the same errors as `read_body`.
+
+    A client that is older than a setting leaves it out, and must not reset it: the setting keeps its value."""
+    body: SettingsRequest = await read_body(request, SettingsRequest)
+    named: Collection[str] = from_json(await request.read(), _NamedSettings).settings
+    kept = {name: getattr(state.settings, name) for name in SETTING_VERSIONS if name not in named}
+    is_stale = bool(kept) and body.replaces != state.settings_number  # `kept` is from other settings than it replaces
+    settings = msgspec.structs.replace(body.settings, **kept)
+    return ChangeSettings(by=body.by, replaces=-1 if is_stale else body.replaces, settings=settings)
 
 
 def is_dry_run(request: web.Request) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, PauseFailover, ResumeFailover
+from raftctl.cluster.commands import AnyCommand, InitCluster, PauseFailover, ResumeFailover
 from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
 from raftctl.cluster.request_bodies import (
     AddRequest,
@@ -24,7 +24,6 @@ from raftctl.cluster.request_bodies import (
     RejoinRequest,
     RemoveRequest,
     SetRequest,
-    SettingsRequest,
     SwitchoverRequest,
 )
 from raftctl.cluster.state import ClusterState
@@ -32,7 +31,7 @@ from raftctl.cluster.status import Answer, build_status
 from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
 from raftctl.controller.api.http_server import web
-from raftctl.controller.api.requests import is_dry_run, read_body, refuse_parameters, what_is_foreign
+from raftctl.controller.api.requests import is_dry_run, read_body, read_settings, refuse_parameters, what_is_foreign
 from raftctl.controller.coordination import introductions
 from raftctl.controller.coordination.known_members import MemberList
 from raftctl.controller.coordination.leader import OUTLOOK_SECONDS
@@ -94,7 +93,7 @@ class Api:
                 *(web.post(path, self._plans(kind)) for path, kind in PLANNED.items()),
                 web.post("/v1/pause", self._commits(PauseRequest, lambda r: PauseFailover(by=r.by, reason=r.reason))),
                 web.post("/v1/resume", self._commits(PauseRequest, lambda r: ResumeFailover(by=r.by))),
-                web.post("/v1/settings", self._commits(SettingsRequest, _change_settings)),
+                web.post("/v1/settings", self.settings),
                 web.post("/v1/commands/init", self.init),
                 web.post("/v1/pre-stop", self.pre_stop),
                 web.post(introductions.PATH, self.introduce),
@@ -210,6 +209,11 @@ class Api:
 
         return handle
 
+    async def settings(self, request: web.Request) -> web.Response:
+        refuse_parameters(request)
+        command = await read_settings(request, self._node.state)
+        return await self._on_leader(lambda: self._node.commit(command))
+
     async def init(self, request: web.Request) -> web.Response:
         refuse_parameters(request)
         command = await read_body(request, InitCluster)
@@ -268,10 +272,6 @@ async def _json_errors(request: web.Request, handler: Handler) -> web.StreamResp
     except Exception:
         logger.exception("%s %s failed", request.method, request.path)
         return _answer(500, reason=_word(500), text="internal error: see the controller's log")
-
-
-def _change_settings(body: SettingsRequest) -> ChangeSettings:
-    return ChangeSettings(by=body.by, replaces=body.replaces, settings=body.settings)
 
 
 def _word(status: int) -> str:

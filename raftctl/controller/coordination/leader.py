@@ -31,7 +31,6 @@ from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import plan_request
-from raftctl.planner.versions import raise_version
 from raftctl.planner.view import ClusterView
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 
@@ -209,7 +208,7 @@ class Leader:
             await self._record_refusals((*verdict.refusals, *(_rests(m, n) for m, n in resting.items())))
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
-            if command := verdict.command or raise_version(state, view):
+            if command := verdict.command:
                 await self._propose(command)
             if verdict.successors:
                 self._raft.hand_over(verdict.successors)

@@ -1,0 +1,50 @@
+"""A cluster that keeps `disk` gets `memory` on request, and release 1.0.0 then leaves it alone."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from raftctl.sandbox.base import Target
+from raftctl.sandbox.distribution import MySQLDistribution
+from tests.support.releases import Release
+from tests.support.stage import CALM, start_stage
+
+pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+
+
+def test_the_version_rises_on_request_and_keeps_the_old_release_out(
+    distribution: MySQLDistribution, tmp_path: Path
+) -> None:
+    with start_stage(namespaces=False, settings=(*CALM, "acknowledge_from=disk")) as stage:
+
+        def answer(*arguments: str) -> dict:
+            done = stage.raftctl(*arguments, "-o", "json")
+            assert done.returncode == 0, done.stdout + done.stderr
+            return json.loads(done.stdout)
+
+        def now() -> tuple[str | None, int | None]:
+            status = stage.wait_healthy()
+            return status.durability.acknowledge_from, status.cluster_version
+
+        assert now() == ("disk", 2)
+        answer("config", "set", "acknowledge_from=memory", "--yes")
+        assert now() == ("memory", 3)
+
+        old, inventory = Release("1.0.0", tmp_path), ("-i", str(stage.sandbox.inventory))
+        old.run(*inventory, "config", "set", "failover.cooldown=7s", "--yes")
+        refused = old.attempt(*inventory, "bootstrap", "--yes")
+        assert (refused.returncode != 0, "no_rollback_to" in refused.stdout + refused.stderr) == (True, True)
+        assert answer("bootstrap", "--dry-run")["changed"] == []
+        assert now() == ("memory", 3)
+
+        changed = answer("config", "set", "acknowledge_from=disk", "raft.election_timeout=4s", "--yes")
+        assert (changed["not_yet_synced"], now()) == ([], ("disk", 3))
+        replica = next(name for name in stage.sandbox.layout.names if name != stage.healthy_primary())
+        stage.sandbox.kill(replica, Target.CONTROLLER)
+        stage.sandbox.start(replica, Target.CONTROLLER)
+        stage.wait_healthy()
+        undone = answer("config", "undo", "--yes")["settings"]
+        assert (undone["raft.election_timeout"], now()) == ("3s", ("memory", 3))

@@ -1,0 +1,207 @@
+"""The setting `acknowledge_from`: in the inventory, in the log, and beside release 1.0.0."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.bootstrap.existing_cluster import ineffective_settings
+from raftctl.cluster import commands as c
+from raftctl.cluster.apply import apply
+from raftctl.cluster.codec import to_json
+from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
+from raftctl.controller import rollback_guard
+from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.operations import OperationResult
+from raftctl.controller.node import Node
+from raftctl.errors import UsageError
+from raftctl.inventory.load import changed_settings, load_inventory
+from raftctl.inventory.written import written_settings
+from raftctl.member_files import config
+from tests.support.api_server import api
+from tests.support.bootstrap_builders import configuration
+from tests.support.instant_log import InstantLog
+from tests.support.planner_builders import a_change, a_state, an_init
+from tests.support.releases import Release
+
+MEMORY = Settings(acknowledge_from="memory")
+
+
+@pytest.fixture
+def inventory(tmp_path):
+    def read(settings):
+        path = tmp_path / "inventory.yaml"
+        path.write_text(f"orders: {{vars: {{raftctl: {{{settings}}}}}, hosts: {{'db[1:3]': }}}}")
+        return load_inventory(path).cluster()
+
+    return read
+
+
+@pytest.mark.parametrize(
+    ("written", "shown", "version"),
+    [
+        ("", "memory", 3),
+        ("acknowledge_from: disk", "disk", 2),
+        ("engine: group", None, 2),
+        ("engine: group, acknowledge_from: memory", None, 2),
+        ("durability: async", "disk", 2),
+        ("durability: async, acknowledge_from: memory", "memory", 2),
+    ],
+)
+def test_a_new_cluster_begins_at_the_version_that_it_needs(inventory, written, shown, version):
+    cluster = inventory(written)
+    assert written_settings(cluster).get("acknowledge_from") == shown
+    state, outcome = apply(ClusterState(), replace(an_init(), settings=cluster.settings), 1)
+    assert (outcome.applied, state.cluster_version) == (True, version)
+
+
+@pytest.mark.parametrize("written", ["acknowledge_from: ram", "engine: group, acknowledge_from: disk"])
+def test_a_value_that_cannot_hold_is_refused(inventory, written):
+    with pytest.raises(UsageError, match="raftctl -> acknowledge_from"):
+        inventory(written)
+
+
+@pytest.mark.parametrize("running", ["disk", "memory"])
+@pytest.mark.parametrize("durability", ["majority", "async"])
+def test_a_running_cluster_keeps_its_value(inventory, running, durability):
+    cluster, settings = (
+        inventory(f"durability: {durability}"),
+        Settings(durability=durability, acknowledge_from=running),
+    )
+    assert ineffective_settings(cluster, ClusterState(settings=settings, members=cluster.members())) == []
+    for change in ({"failover.cooldown": "5s"}, {"durability": "all"}, {"durability": "async"}):
+        assert changed_settings(cluster.path, "orders", settings, change).acknowledge_from == running
+
+
+def test_a_value_that_the_inventory_names_is_compared(inventory):
+    cluster = inventory("acknowledge_from: memory")
+    (line,) = ineffective_settings(cluster, ClusterState(members=cluster.members()))
+    assert line.startswith("acknowledge_from stays 'disk'")
+
+
+def test_only_a_change_to_memory_raises_the_version_and_it_stays():
+    log, restarted = InstantLog(), ClusterLog()
+    log.change(failover_cooldown=5.0)
+    assert log.state.cluster_version == 2
+    log.change(acknowledge_from="memory")
+    restarted.load_snapshot(log.take_snapshot())
+    assert restarted.state == log.state
+    assert (log.state.cluster_version, log.state.settings.acknowledge_from) == (3, "memory")
+    assert log.set(log.view(db3="silent"), acknowledge_from="disk").applied
+    assert log.set(log.view(db3="silent"), acknowledge_from="memory").applied
+    assert [entry.kind for entry in log.state.history].count("raise-version") == 1
+
+
+@pytest.mark.parametrize(
+    ("state", "db3", "changes", "reason"),
+    [
+        (a_state(), "old", {}, "needs-upgrade"),
+        (a_state(), "silent", {}, "needs-upgrade"),
+        (a_state(), 0, {"acknowledge_from": "ram"}, "invalid-settings"),
+        (a_state(), 0, {"durability": "7"}, "invalid-settings"),
+        (replace(a_state(), engine=Engine.GROUP), 0, {}, "invalid-settings"),
+        (a_change(Phase.FAILOVER), 0, {}, "wrong-phase"),
+    ],
+)
+def test_a_change_that_fails_leaves_the_log_as_it_was(state, db3, changes, reason):
+    log = InstantLog(state)
+    assert log.set(log.view(db3=db3), **{"acknowledge_from": "memory"} | changes).reason == reason
+    assert log.entries == []
+
+
+def test_a_second_beginning_with_memory_does_not_reach_the_log():
+    log = InstantLog()
+    assert log.append(replace(an_init(), settings=MEMORY)).rejection is Rejection.ALREADY_INITIALIZED
+    assert log.entries == []
+
+
+def test_force_members_keeps_the_setting_and_the_version():
+    state = a_state(settings=MEMORY, cluster_version=3)
+    force = c.ForceMembers(
+        incarnation=2, survivors=("db2",), learners=(), target="db2", certificate=state.required_gtids
+    )
+    state, _ = apply(state, force, 1)
+    assert (state.incarnation, state.settings, state.cluster_version) == (2, MEMORY, 3)
+
+
+@pytest.mark.parametrize(("named", "expected"), [({}, "memory"), ({"acknowledge_from": "disk"}, "disk")])
+async def test_a_client_that_does_not_know_the_setting_does_not_reset_it(tmp_path, monkeypatch, named, expected):
+    committed = []
+
+    async def find_leader(node):
+        return node.name
+
+    async def commit(_node, command):
+        committed.append(command)
+        return OperationResult(applied=True)
+
+    monkeypatch.setattr(Node, "find_leader", find_leader)
+    monkeypatch.setattr(Node, "commit", commit)
+    monkeypatch.setattr(Node, "state", replace(a_state(settings=MEMORY), settings_number=4))
+    body = {"replaces": 4, "settings": {"failover_cooldown": 5.0} | named}
+    async with api(tmp_path) as ask, ask("POST", "/v1/settings", data=to_json(body)) as answer:
+        assert answer.status == 200
+    assert [(one.replaces, one.settings) for one in committed] == [
+        (4, Settings(failover_cooldown=5.0, acknowledge_from=expected))
+    ]
+
+
+READS = """
+import json, sys
+from raftctl.cluster.codec import unpack
+from raftctl.cluster.commands import AnyCommand
+from raftctl.cluster.state import ClusterState
+from raftctl.controller.shared.config import parse_config
+readers = {
+    "entry": lambda data: unpack(data, AnyCommand),
+    "snapshot": lambda data: unpack(data, ClusterState),
+    "config": lambda data: parse_config(data, name="controller.yaml"),
+}
+for kind, data in json.load(sys.stdin):
+    try:
+        readers[kind](bytes.fromhex(data))
+        print("read")
+    except Exception as error:
+        print(error)
+"""
+
+
+def test_release_1_0_0_reads_version_2_and_stops_at_version_3(tmp_path):
+    path = tmp_path / "controller.yaml"
+    path.write_bytes(config.dump(configuration()))
+
+    async def guard(log):
+        rollback_guard.guard(path, log)
+
+    def stored(settings):
+        log = InstantLog(ClusterState())
+        assert log.append(replace(an_init(), settings=settings)).applied
+        log.change(failover_cooldown=5.0)
+        asyncio.run(guard(log))
+        return [
+            *(("entry", one) for one in log.entries),
+            ("snapshot", log.take_snapshot()),
+            ("config", path.read_bytes()),
+        ]
+
+    found = [(kind, data.hex()) for settings in (Settings(), MEMORY) for kind, data in stored(settings)]
+    old = Release("1.0.0", tmp_path)
+    done = subprocess.run(
+        [sys.executable, "-c", READS],
+        input=json.dumps(found),
+        env=old.environment,
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    results = done.stdout.splitlines()
+    assert results[:4] == ["read"] * 4
+    assert ["needs raftctl 1.1.0" in one for one in results[4:7]] == [True] * 3
+    assert "no_rollback_to" in results[7]
+    assert (config.load(path).no_rollback_to, path.stat().st_mode & 0o777) == ("1.0.0", 0o600)
