@@ -30,7 +30,6 @@ app = App(help="Show and change the settings of the running cluster.\n\nExample:
 DECISION_SECONDS = 10.0
 SYNC_SECONDS = 30.0  # for the replicas to follow `acknowledge_from: disk`
 MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
-FIXED_TIMERS = "1.0.0"  # the only release that can share a cluster with this one, and cannot change the Raft timers
 UNCHANGED = "nothing to do: the cluster already uses these settings"
 
 Changes = Annotated[
@@ -161,6 +160,7 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import require_operator
     from raftctl.cluster.request_bodies import SettingsRequest
+    from raftctl.cluster.timers import version_for
     from raftctl.inventory.load import as_written, changed_settings
 
     cluster = open_cluster(options)
@@ -168,7 +168,7 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
     now = cluster.require_quorum(options.timeout)
     state = _state(cluster, options)
     settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, wanted(state))
-    _check_timers(now, state, settings)
+    _check_timers(state, settings)
     after = as_written(settings, state.engine)
     plan = _differences(as_written(state.settings, state.engine), after) + _consequences(now, state, settings)
     question = f"Change these settings of {cluster.name}?"
@@ -180,7 +180,7 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
     late = []
     if (state.settings.acknowledge_from, settings.acknowledge_from) == ("memory", "disk"):
         late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
-    version = max(state.cluster_version, settings.needs_version)
+    version = max(state.cluster_version, version_for(state, settings))
     value = {"changed": bool(plan), "settings": after, "cluster_version": version, "not_yet_synced": late}
     result(plan or [UNCHANGED], value, options.output)
     if late:
@@ -191,11 +191,12 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
 def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
     """Return what the operator must know before the change. Raises RefusedError, also in a dry run."""
     from raftctl.cluster.durability import describe_storage
+    from raftctl.cluster.timers import version_for
     from raftctl.cluster.versions import FIRST_RELEASE
 
     is_new = wanted.acknowledge_from != state.settings.acknowledge_from
     lines = [describe_storage(wanted)] if is_new and wanted.durability != "async" else []
-    if (version := wanted.needs_version) <= state.cluster_version:
+    if (version := version_for(state, wanted)) <= state.cluster_version:
         return lines
     if is_new and wanted.durability == "async":
         text = "acknowledge_from has no effect with `durability: async`: no replica acknowledges"
@@ -208,20 +209,13 @@ def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> 
     return [*lines, f"{rise}. This ends the way back to raftctl {FIRST_RELEASE}; `config undo` does not restore it"]
 
 
-def _check_timers(now: ClusterStatus, state: ClusterState, wanted: Settings) -> None:
-    """Refuse new Raft timers before the question, and also in a dry run. Raises UsageError, RefusedError."""
-    from raftctl.cluster.timers import times_of, what_is_wrong
+def _check_timers(state: ClusterState, wanted: Settings) -> None:
+    """Refuse absurd Raft timers before the question, and also in a dry run. Raises UsageError."""
+    from raftctl.planner.timers import refuse_change
 
-    if times_of(wanted) == times_of(state.settings):
-        return
-    is_undo = state.settings_before is not None and times_of(wanted) == times_of(state.settings_before)
-    if not is_undo and (wrong := what_is_wrong(*times_of(wanted))):
+    for refusal in refuse_change(state, wanted):
         hint = "the defaults are 1s and 300ms. A silent primary is replaced after about one election timeout"
-        raise UsageError(f"raft.{wrong}", hint=hint)
-    # As the leader, that release could not say why it refuses.
-    if old := [row.name for row in now.members if row.raftctl_version == FIXED_TIMERS]:
-        text = f"raftctl {FIXED_TIMERS} on {', '.join(old)} cannot change the Raft timers"
-        raise RefusedError(text, reason="needs-upgrade", hint="upgrade it with `raftctl bootstrap`")
+        raise UsageError(f"raft.{refusal.text}", hint=hint)
 
 
 def _state(cluster: Cluster, options: Options) -> ClusterState:

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster import group, membership, semi_sync
+from raftctl.cluster import group, membership, semi_sync, timers
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.rejection import Rejection
@@ -151,19 +151,18 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return Rejection.STALE
     if not state.primary:
         return Rejection.WRONG_PHASE
-    if command.settings == state.settings:
+    if command.settings == timers.asked_for(state):
         return Rejection.NOTHING_TO_DO
-    # Both times change with a record instead (`cluster/timers.py`). The running MySQL group uses `group_name`.
-    fixed = ("election_timeout", "heartbeat_interval", "group_name")
-    if any(getattr(command.settings, name) != getattr(state.settings, name) for name in fixed):
+    if command.settings.group_name != state.settings.group_name:  # the running MySQL group uses it
+        return Rejection.INVALID_SETTINGS
+    if timers.version_for(state, command.settings) > state.cluster_version:  # as 1.0.0 rejected new timers
         return Rejection.INVALID_SETTINGS
     if not are_valid_settings(command.settings, state.lasting_data_members, state.engine):
         return Rejection.INVALID_SETTINGS
     after = replace(
-        state,
-        settings=command.settings,
+        timers.with_settings(state, command.settings),
         settings_number=state.settings_number + 1,
-        settings_before=state.settings,
+        settings_before=timers.asked_for(state),
     )
     if command.settings.durability_policy != "available":
         return after
@@ -218,6 +217,7 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.InitCluster: _init_cluster,
     c.ForceMembers: _force_members,
     c.ChangeSettings: _change_settings,
+    c.AdvanceTimers: timers.advance,
     **membership.HANDLERS,
     c.RaiseVersion: _raise_version,
     c.PauseFailover: _pause,
@@ -256,7 +256,7 @@ def _member(command: c.AnyCommand) -> str:
 def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
     match command:
         case c.ChangeSettings():
-            then, now = msgspec.structs.asdict(before.settings), msgspec.structs.asdict(command.settings)
+            then, now = msgspec.structs.asdict(timers.asked_for(before)), msgspec.structs.asdict(command.settings)
             return {name: f"{then[name]} -> {value}" for name, value in now.items() if value != then[name]}
         case c.Record():
             return dict(command.detail)

@@ -12,7 +12,15 @@ import enum
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import FIRST_CLUSTER_VERSION, Engine, Member, MemberRole, ServerCertificate, Settings
+from raftctl.cluster.state import (
+    FIRST_CLUSTER_VERSION,
+    TIMERS_VERSION,
+    Engine,
+    Member,
+    MemberRole,
+    ServerCertificate,
+    Settings,
+)
 
 
 class Cause(enum.StrEnum):
@@ -210,6 +218,17 @@ class ChangeSettings(Command, frozen=True, kw_only=True, tag="change-settings"):
         return self.settings.needs_version
 
 
+class AdvanceTimers(Command, frozen=True, kw_only=True, tag="change-timers"):
+    """Take the next step in a change of the Raft timers. `serial`: the step that the members have confirmed."""
+
+    serial: int
+    why: str = ""
+
+    @property
+    def needs_version(self) -> int:
+        return TIMERS_VERSION
+
+
 class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
     """Add a member. Its `uid` must be new.
 
@@ -339,6 +358,7 @@ AnyCommand = (
     | ChangeAcks
     | ForceMembers
     | ChangeSettings
+    | AdvanceTimers
     | AddMember
     | CompleteJoin
     | BeginRemoval

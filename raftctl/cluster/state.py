@@ -75,6 +75,7 @@ class ServerCertificate(msgspec.Struct, frozen=True):
 
 
 FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
+TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
 SETTING_VERSIONS = {"acknowledge_from": 3}  # the cluster version that any value but the default needs
 
 
@@ -128,6 +129,25 @@ class Settings(msgspec.Struct, frozen=True):
 
         An idle primary sends 20 heartbeats per second."""
         return min(1.25, max(0.15, self.election_timeout / 2))
+
+
+class Timers(msgspec.Struct, frozen=True, kw_only=True):
+    """The last change of the Raft timers (`raftctl.cluster.timers`). Times are in seconds.
+
+    `serial`: grows with each step of a change.
+    `election_timeout`, `heartbeat_interval`: what the operator has asked for. `Settings` has those that hold now.
+    `pace`: the election timeout by which members send now.
+    `lease_timeout`: the longest election timeout under which a lease that may still run was granted."""
+
+    serial: int
+    election_timeout: float
+    heartbeat_interval: float
+    pace: float
+    lease_timeout: float
+
+    @property
+    def wanted(self) -> tuple[float, float]:
+        return self.election_timeout, self.heartbeat_interval
 
 
 class Pause(msgspec.Struct, frozen=True):
@@ -194,6 +214,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     settings: Settings = Settings()
     settings_number: int = 0  # counts changes of the settings
     settings_before: Settings | None = None  # the previous settings, for `raftctl config undo`
+    timers: Timers | None = None  # None until the Raft timers are changed
     paused: Pause | None = None
     history: tuple[HistoryEntry, ...] = ()
     cluster_version: int = FIRST_CLUSTER_VERSION  # see `raftctl.cluster.versions`

@@ -11,12 +11,13 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome
 from raftctl.cluster.codec import pack
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.timers import with_times
+from raftctl.cluster.timers import asked_for
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Entry, EntryKind
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.operations import OperationResult
-from raftctl.controller.coordination.settings import SettingsChanger
+from raftctl.controller.coordination.settings import change_settings
+from raftctl.planner.timers import next_step
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import a_state, a_view
 
@@ -38,7 +39,6 @@ class InstantLog(ClusterLog):
         self.load_snapshot(pack(state or a_state()))
         self.attach(_Raft(self))
         self.entries: list[bytes] = []
-        self._changer = SettingsChanger(self)
 
     def append(self, command: c.AnyCommand) -> Outcome:
         return asyncio.run(self.propose(command))
@@ -54,12 +54,13 @@ class InstantLog(ClusterLog):
         return replace(view, members=members, listening_seconds=listening, lease_timeout=self.timers.lease_timeout)
 
     def set(self, view: ClusterView | None = None, **changes: Any) -> OperationResult:
-        wanted = replace(with_times(self.state.settings, *self.timers.wanted), **changes)
+        wanted = replace(asked_for(self.state), **changes)
         command = c.ChangeSettings(replaces=self.state.settings_number, settings=wanted)
-        return asyncio.run(self._changer.change(command, view or self.view(), me="db2"))
+        return asyncio.run(change_settings(self, command, view or self.view()))
 
     def advance(self, **view: Any) -> None:
-        asyncio.run(self._changer.advance(self.view(**view)))
+        if step := next_step(self.state, self.view(**view)):
+            assert self.append(step).applied
 
     def change(self, **changes: Any) -> None:
         assert self.set(**changes).applied

@@ -10,9 +10,8 @@ import msgspec
 
 from raftctl.cluster.apply import Outcome, apply, apply_entry
 from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.events import Event
-from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase
-from raftctl.cluster.timers import Timers, in_force, newest, unchanged
+from raftctl.cluster.state import ClusterState, Engine, Phase, Timers
+from raftctl.cluster.timers import timers_of
 from raftctl.cluster.versions import read_snapshot, wrap
 from raftctl.consensus.types import Entry
 from raftctl.raftnode.raft_node import RaftNode
@@ -23,15 +22,12 @@ PROPOSE_TIMEOUT = 5.0
 class ClusterLog:
     """Applies the commands in the Raft log. `state` is the result.
 
-    `stored` is the same before a change of the Raft timers is laid over it (`cluster/timers.py`).
     `version_since`: when `state.version` last changed. `failover_since`: when the last failover began.
     A restart resets both times, which only makes waits longer."""
 
     def __init__(self, engine: Engine = Engine.SEMI_SYNC, *, clock: Callable[[], float] = time.monotonic) -> None:
         # Start with the configured engine. Otherwise a Group Replication primary, which has no lease, would be fenced.
         self.state = ClusterState(engine=engine)
-        self._stored = self.state
-        self._timers: tuple[Timers, HistoryEntry] | None = None
         self.applied_index = 0
         self._clock = clock
         self.version_since = self.failover_since = clock()
@@ -39,16 +35,8 @@ class ClusterLog:
         self._raft: RaftNode | None = None
 
     @property
-    def stored(self) -> ClusterState:
-        return self._stored if self._timers else self.state
-
-    @property
     def timers(self) -> Timers:
-        return self._timers[0] if self._timers else unchanged(self.state.settings)
-
-    @property
-    def timers_entry(self) -> HistoryEntry | None:
-        return self._timers[1] if self._timers else None
+        return timers_of(self.state)
 
     def attach(self, raft: RaftNode) -> None:
         self._raft = raft
@@ -57,27 +45,21 @@ class ClusterLog:
         """Apply a committed entry. Called by RaftNode.
 
         Raises LaterFormatError, which ends the process: this node must not disagree with the others."""
-        state, outcome = apply_entry(self.stored, entry.data, entry.index)
+        state, outcome = apply_entry(self.state, entry.data, entry.index)
         self.applied_index = entry.index
         if outcome.applied:
-            is_forgotten = self.timers_entry is not None and self.timers_entry.index < state.history[0].index
-            if is_forgotten or state.history[-1].kind == Event.CHANGE_TIMERS:
-                self._timers = newest(state.history)
             self._become(state)
         return outcome
 
     def take_snapshot(self) -> bytes:
-        return wrap(self.stored, self.stored.cluster_version)
+        return wrap(self.state, self.state.cluster_version)
 
     def load_snapshot(self, data: bytes) -> None:
         """Replace the state by a snapshot: at the start, or if this node is far behind."""
-        state = read_snapshot(data)
-        self._timers = newest(state.history)
-        self._become(state)
+        self._become(read_snapshot(data))
 
-    def _become(self, stored: ClusterState) -> None:
-        after = in_force(stored, self._timers[0]) if self._timers else stored
-        before, self.state, self._stored = self.state, after, stored
+    def _become(self, after: ClusterState) -> None:
+        before, self.state = self.state, after
         if after.version != before.version:
             self.version_since = self._clock()
         if after.epoch != before.epoch and after.phase is Phase.FAILOVER:

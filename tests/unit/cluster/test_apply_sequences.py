@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply, assert_invariants
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, ServerCertificate, Settings
+from raftctl.cluster.timers import with_times
 from tests.support.apply_builders import a_forced_membership
 from tests.support.planner_builders import a_member, an_init, applied, gtids
 
@@ -80,10 +81,13 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             return c.LearnCertificate(member=name, certificate=ServerCertificate(draw(st.binary(max_size=1))))
         case c.RaiseVersion:
             return c.RaiseVersion(version=draw(st.integers(1, 4)), program="9.0.0")
+        case c.AdvanceTimers:
+            return c.AdvanceTimers(serial=draw(st.integers(0, 3)))
         case c.Record:
             return c.Record(kind="note", member=name, epoch=1)
         case c.ChangeSettings:
             changed = Settings(durability=draw(DURABILITIES), durability_policy=draw(POLICIES))
+            changed = with_times(changed, draw(st.sampled_from((1.0, 1.0, 0.5, 3.0))), 0.3)
             return c.ChangeSettings(replaces=draw(st.integers(0, 2)), settings=changed)
         case c.ForceMembers:
             return a_forced_membership(

@@ -49,7 +49,7 @@ ALONE = a_state(required_acks=0, settings=Settings(durability_policy="available"
 REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
     "absurd timers": (
         Reason.INVALID_SETTINGS,
-        lambda: refuse_change(STEADY, HEALTHY, Settings(election_timeout=3600.0), first=Settings()),
+        lambda: refuse_change(STEADY, Settings(election_timeout=3600.0)),
     ),
     "no cluster": (Reason.NOT_INITIALIZED, lambda: ask(state=ClusterState())),
     "a change is under way": (Reason.CHANGE_UNDER_WAY, lambda: ask(state=FAILOVER)),
