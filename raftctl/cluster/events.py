@@ -48,6 +48,7 @@ class Event(enum.StrEnum):
     CHANGE_ACKS = "change-acks", Severity.INFO
     FORCE_MEMBERS = "force-members", Severity.CRITICAL
     CHANGE_SETTINGS = "change-settings", Severity.INFO
+    CHANGE_TIMERS = "change-timers", Severity.INFO
     ADD_MEMBER = "add-member", Severity.INFO
     COMPLETE_JOIN = "complete-join", Severity.INFO
     BEGIN_REMOVAL = "begin-removal", Severity.INFO
@@ -63,7 +64,6 @@ class Event(enum.StrEnum):
     RAISE_VERSION = "raise-version", Severity.INFO
 
     # What members report with the command `Record`
-    CHANGE_TIMERS = "change-timers", Severity.INFO  # by the leader only: see `cluster/timers.py`
     OPENED = "opened", Severity.INFO, "accepts writes"
     FIRST_WRITE = "first-write", Severity.INFO, "has acknowledged its first write"
     REJOINED = "rejoined", Severity.INFO

@@ -13,7 +13,6 @@ from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, Outlook
-from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
 from raftctl.cluster.timers import with_times
@@ -21,7 +20,7 @@ from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import LeaseGrant, MemberRequest, PreStop, ShowCertificate, WriteHistory
 from raftctl.controller.coordination.operations import OperationResult, refused, rejected
-from raftctl.controller.coordination.settings import SettingsChanger
+from raftctl.controller.coordination.settings import change_settings
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.backoff import ReadmissionBackoff
 from raftctl.planner.engines import rules_for
@@ -31,6 +30,7 @@ from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import plan_request
+from raftctl.planner.timers import next_step
 from raftctl.planner.view import ClusterView
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 
@@ -75,7 +75,6 @@ class Leader:
         self._current = False
         self._wake = log.watch()
         self.refusals: tuple[Refusal, ...] = ()
-        self._settings = SettingsChanger(log)
         self._outlook: tuple[ClusterState, float, Outlook | None] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
         self._readmissions = ReadmissionBackoff()
@@ -107,8 +106,7 @@ class Leader:
     @property
     def pace(self) -> Settings:
         """The settings by which this controller sends. While the Raft timers change, these are the faster ones."""
-        timers = self._log.timers
-        return with_times(self.settings, timers.pace, timers.pace_heartbeat)
+        return with_times(self.settings, self._log.timers.pace, self.settings.heartbeat_interval)
 
     def misses_primary(self) -> bool:
         """Whether the primary has not reported for two report intervals. Also works on a follower."""
@@ -212,8 +210,8 @@ class Leader:
                 await self._propose(command)
             if verdict.successors:
                 self._raft.hand_over(verdict.successors)
-            elif not command:
-                await self._settings.advance(self.view())
+            elif not command and (step := next_step(self._log.state, self.view())):
+                await self._propose(step)
         except (NotLeader, ProposalLost, TimeoutError) as error:
             # The next round decides again, here or on another leader.
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
@@ -259,8 +257,6 @@ class Leader:
     async def serve(self, member: str, request: MemberRequest) -> OperationResult:
         """Carry out a request that `member` makes for itself. Raises the same errors as `carry_out`."""
         match request:
-            case WriteHistory(record) if record.kind == Event.CHANGE_TIMERS:  # only the operator changes settings
-                return rejected(Rejection.INVALID_SETTINGS)
             case WriteHistory(record):
                 return await self.commit(_signed(record, member))
             case ShowCertificate(certificate):
@@ -285,7 +281,7 @@ class Leader:
         """Commit `command` directly to the Raft log. Raises NotLeader, ProposalLost, TimeoutError."""
         await self._catch_up()
         if isinstance(command, ChangeSettings):
-            return await self._settings.change(command, self.view(), me=self._raft.config.node_id)
+            return await change_settings(self._log, command, self.view())
         outcome = await self._log.propose(command)
         self._wake.set()
         if outcome.rejection is not None:
