@@ -149,7 +149,7 @@ _BINARY_LOG = (
 )
 _REPLICATION = (
     Setting("relay_log", "relay-bin", "a fixed name: the default contains the host's", is_default=True, outlives=True),
-    Setting("sync_relay_log", "1", "an acknowledged write survives a crash of the replica (rule R2)"),
+    Setting("sync_relay_log", "1", "a replica starts safe; only its controller lowers this (rules R2, R13)"),
     Setting("relay_log_recovery", "OFF", "a restart does not discard received transactions (rule R2)"),
     Setting("replica_parallel_workers", "16", "4 workers cannot keep up with 10 clients", When.ONLINE, is_default=True),
     Setting("replica_preserve_commit_order", "ON", "a replica's executed transactions have no gaps", When.ONLINE),
