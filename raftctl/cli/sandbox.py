@@ -202,7 +202,10 @@ def down(
 
     sandbox = _open(directory)
     with exclusive(sandbox.directory):
-        sandbox.down(purge=purge)
+        if purge:
+            sandbox.down(purge=True)
+        else:
+            sandbox.shut_down()
 
 
 @app.command("kill")
@@ -217,6 +220,7 @@ def kill(
     """Kill a host or one of its processes with SIGKILL.
 
     A host or a controller stays down until `sandbox start`. mysqld and the watchdog restart automatically.
+    For a host this is a loss of power: after `sandbox start`, the member counts as rebooted.
 
     Example: raftctl sandbox kill /tmp/s db1 mysqld
     """

@@ -7,14 +7,17 @@ effect is complete, or raises an error at its deadline.
 from __future__ import annotations
 
 import abc
+import contextlib
 import enum
 import signal
-from collections.abc import Iterable, Sequence
+import time
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
+from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
-from raftctl.hosts.services import ServiceManager, Unit
+from raftctl.hosts.services import ServiceManager, Unit, pause
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.layout import Layout
@@ -23,6 +26,7 @@ from raftctl.sandbox.network import cuts
 CALL_S: Final = 5.0  # one request to a host's service manager
 KILL_S: Final = 30.0  # the kernel frees a killed mysqld's memory before the process disappears
 STOP_S: Final = 120.0  # time for a switchover, and for mysqld to write its memory to disk
+_CONTROLLER_STOP_S: Final = 15.0  # as in its systemd unit
 
 
 class Target(enum.StrEnum):
@@ -110,6 +114,18 @@ class AnySandbox(abc.ABC):
         """False after `--no-bootstrap`, until somebody runs `bootstrap`."""
         return self.layout.bootstrap
 
+    def shut_down(self) -> None:
+        """Stop all hosts and keep their data. Unlike after `down`, no member counts as having lost its power.
+
+        Each controller stops after its mysqld. All controllers are frozen first, so that none begins a failover.
+        mysqld is killed: on SIGTERM, a primary would confirm commits that no replica has (rule R8)."""
+        hosts = [host for host in map(self.host, self.layout.names) if host.is_on() and not host.is_frozen()]
+        try:
+            for step in (_freeze_controller, _kill_mysqld, _stop_controller):
+                _try_on_all(step, hosts)
+        finally:
+            self.down(purge=False)
+
     def write_inventory(self) -> None:
         """Write DIR/inventory.yaml."""
         self.inventory.write_text(layouts.inventory(self.directory, self.layout))
@@ -129,8 +145,8 @@ class AnySandbox(abc.ABC):
     def kill(self, name: str, target: Target, *, restart: bool = True) -> None:
         """Send SIGKILL to one service or to a whole host.
 
-        A killed host or controller stays down until `start`. A killed mysqld or watchdog restarts automatically, unless
-        `restart` is false."""
+        For a host this is a loss of power. A killed host or controller stays down until `start`. A killed mysqld or
+        watchdog restarts automatically, unless `restart` is false."""
         host = self.host(name)
         if target is Target.HOST:
             host.power_off(timeout=KILL_S)
@@ -143,13 +159,15 @@ class AnySandbox(abc.ABC):
     def stop(self, name: str, target: Target) -> None:
         """Stop one service or a whole host cleanly, like `systemctl stop` or a shutdown.
 
-        The target stays down until `start`. If this stops the primary's mysqld, another member takes over first."""
+        The target stays down until `start`. If this stops the primary's mysqld, another member takes over first.
+        A host's controller stops after its mysqld."""
         host = self.host(name)
         unit = Unit.MYSQLD if target is Target.HOST else self._unit(host, target)
         self._require_running(host)
         if unit.value in host.units():
             host.services.stop(unit, timeout=STOP_S)
         if target is Target.HOST:
+            _try_on_all(_stop_controller, [host])
             host.power_off(timeout=KILL_S)
 
     def freeze(self, name: str, target: Target) -> None:
@@ -225,3 +243,39 @@ class AnySandbox(abc.ABC):
         self._require_on(host)
         if host.is_frozen():
             raise HostError(f"{host.name} is frozen", hint=f"`raftctl sandbox thaw {self.directory} {host.name}`")
+
+
+def _try_on_all(step: Callable[[MemberHost], None], hosts: Sequence[MemberHost]) -> None:
+    """Take one step of a shutdown. A host on which it fails only loses its power afterwards."""
+
+    def attempt(host: MemberHost) -> None:
+        with contextlib.suppress(HostError):
+            step(host)
+
+    on_all(attempt, hosts)
+
+
+def _kill_for_good(host: MemberHost, unit: Unit) -> None:
+    if unit.value in host.units():
+        host.services.mask(unit, timeout=CALL_S)
+        host.services.kill(unit, timeout=KILL_S)
+
+
+def _freeze_controller(host: MemberHost) -> None:
+    host.services.kill(Unit.CONTROLLER, signal.SIGSTOP, timeout=CALL_S)
+    _kill_for_good(host, Unit.WATCHDOG)  # it would restart the controller
+
+
+def _kill_mysqld(host: MemberHost) -> None:
+    _kill_for_good(host, Unit.MYSQLD)
+
+
+def _stop_controller(host: MemberHost) -> None:
+    """Send SIGTERM and SIGCONT, as systemd does, and wait until the controller has ended."""
+    _kill_for_good(host, Unit.WATCHDOG)
+    host.services.mask(Unit.CONTROLLER, timeout=CALL_S)
+    for number in (signal.SIGTERM, signal.SIGCONT):
+        host.services.kill(Unit.CONTROLLER, number, timeout=CALL_S)
+    deadline = time.monotonic() + _CONTROLLER_STOP_S
+    while host.services.is_active(Unit.CONTROLLER, timeout=CALL_S):
+        pause(deadline, f"the controller of {host.name} does not stop")

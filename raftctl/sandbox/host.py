@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import secrets
 import signal
 import socket
 import subprocess
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import raftctl.sandbox.supervisor
+from raftctl.hosts.boot import SANDBOX_BOOT
 from raftctl.hosts.held_process import HeldProcess
 from raftctl.hosts.services import Unit, pause
 from raftctl.hosts.supervised import SupervisorServices
@@ -87,6 +89,7 @@ class SandboxHost:
     def power_on(self, *, timeout: float) -> None:
         """Start the host's supervisor process, which starts the host's services.
 
+        This is a new boot: all processes of the host get a `boot_id` that it never had.
         The caller must first make sure that no process of this host is running.
         Raises HostError if the supervisor does not start within `timeout` seconds."""
         deadline = time.monotonic() + timeout
@@ -97,7 +100,7 @@ class SandboxHost:
             # setsid forks, so the supervisor is not a child of this process and survives it
             subprocess.run(
                 ["setsid", "--fork", *enter, *python],
-                env=os.environ | {_MARK: str(self.directory)},
+                env=os.environ | {_MARK: str(self.directory), SANDBOX_BOOT: secrets.token_hex(8)},
                 cwd="/",
                 stdin=subprocess.DEVNULL,
                 stdout=log,
