@@ -1,4 +1,4 @@
-"""A disk that can stall, be slow or be full: ext4 on a loop device."""
+"""A disk that can stall, be slow, be full or lose its power: ext4 on a loop device."""
 
 from __future__ import annotations
 
@@ -13,25 +13,22 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from raftctl.errors import HostError
-from tests.support.waiting import wait_until
+from tests.support.power import PoweredDisk
 
 _BLOCK_BYTES = 4096
 _SECONDS = 60.0
 _WORKS_SECONDS, _PAUSES_SECONDS = 0.02, 0.2  # of a slow disk, by turns
 
 
-class Disk:
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
-
+class Disk(PoweredDisk):
     @contextlib.contextmanager
     def stalled(self) -> Iterator[None]:
         """No write returns meanwhile. A process that writes cannot even be killed."""
-        _run("fsfreeze", "--freeze", str(self._directory))
+        _run("fsfreeze", "--freeze", str(self._mountpoint))
         try:
             yield
         finally:
-            _run("fsfreeze", "--unfreeze", str(self._directory))
+            _run("fsfreeze", "--unfreeze", str(self._mountpoint))
 
     @contextlib.contextmanager
     def slow(self) -> Iterator[None]:
@@ -54,7 +51,7 @@ class Disk:
     @contextlib.contextmanager
     def full(self) -> Iterator[None]:
         """The disk has no free space meanwhile."""
-        ballast = self._directory / "ballast"
+        ballast = self._mountpoint / "ballast"
         try:
             with ballast.open("wb") as file:
                 _allocate_all(file.fileno())
@@ -69,17 +66,16 @@ def mounted(directory: Path, *, size: int) -> Iterator[Disk]:
 
     It allocates most of the space only when it is used."""
     with tempfile.TemporaryDirectory(prefix="raftctl-disk-") as home:
-        image = Path(home) / "image"
-        with image.open("wb") as file:
-            file.truncate(size)
-        _run("mkfs.ext4", "-q", "-m", "0", "-F", str(image))
-        if subprocess.run(["mount", "-o", "loop", str(image), str(directory)], check=False).returncode:
-            raise HostError("no file system on a loop device can be mounted here")
+        try:
+            disk = Disk(image=Path(home) / "image", mountpoint=directory, size=size)
+        except subprocess.CalledProcessError as error:
+            why = error.stderr.decode(errors="replace").strip()
+            raise HostError(f"no file system on a loop device can be mounted here: {why}") from None
         try:
             (directory / "lost+found").rmdir()  # not a database
-            yield Disk(directory)
+            yield disk
         finally:
-            wait_until(lambda: _unmount(directory), what="nobody uses the disk")
+            disk.unplug()
 
 
 def can_be_had() -> bool:
@@ -103,10 +99,6 @@ def _allocate_all(file: int) -> None:
             if error.errno != errno.ENOSPC:
                 raise
             step //= 2
-
-
-def _unmount(directory: Path) -> bool:
-    return subprocess.run(["umount", str(directory)], check=False, capture_output=True).returncode == 0
 
 
 def _run(*command: str) -> None:

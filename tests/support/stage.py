@@ -104,6 +104,12 @@ class Stage:
         old = self.healthy_primary()
         self.make_primary(next(name for name in self.sandbox.layout.names if name != old))
 
+    def acknowledge_from(self, mode: str) -> None:
+        """Set the mode of the healthy cluster. Only with `disk` can replicas that lost power replace a primary."""
+        if self.wait_healthy().durability.acknowledge_from != mode:
+            done = self.raftctl("config", "set", f"acknowledge_from={mode}", "--yes")
+            assert done.returncode == 0, done
+
     def raftctl(self, *arguments: str, timeout: float = 150.0) -> subprocess.CompletedProcess[str]:
         return run_raftctl(self.sandbox, *arguments, timeout=timeout)
 
@@ -283,7 +289,7 @@ def start_stage(
     """Start a new healthy cluster, and remove it at the end.
 
     Skips the test if it cannot have network namespaces. With `image`, the hosts are containers based on it. With
-    `disks`, each member has its own disk; raises HostError if that is impossible."""
+    `disks`, each member has its own disk, as `cut_power` needs; raises HostError if that is impossible."""
     shape = Shape(nodes, witnesses, namespaces, parse_settings(settings), image, mysql_options)
     with _started(shape, disks=disks) as (sandbox, own):
         yield _stage(sandbox, own)
@@ -318,6 +324,8 @@ def _started(shape: Shape, *, disks: bool) -> Iterator[tuple[AnySandbox, dict[st
             own = _disks(directory, shape, mounts) if disks else {}
             try:
                 with watched_sandbox(directory, in_containers=bool(shape.image)):
+                    if own:
+                        _install(directory, shape, own)
                     sandbox = bring_up(directory, shape)
                     yield sandbox, own
             finally:
@@ -336,6 +344,14 @@ def _disks(directory: Path, shape: Shape, mounts: contextlib.ExitStack) -> dict[
     for name in names:
         (directory / name).mkdir(mode=0o700)
     return {name: mounts.enter_context(mounted(directory / name, size=DISK_BYTES)) for name in names}
+
+
+def _install(directory: Path, shape: Shape, disks: Mapping[str, Disk]) -> None:
+    """Start the servers, and sync the files that a real host has had for long. raftctl must sync its own."""
+    with exclusive(directory):
+        open_or_plan(directory, shape).start_all()
+    for disk in disks.values():
+        disk.sync()
 
 
 @contextlib.contextmanager
