@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,10 +22,10 @@ class Loss(NamedTuple):
     tear: Tear
 
 
-def cut_power(stage: Stage, members: Sequence[str], tear: Tear = Tear.NONE) -> dict[str, Loss]:
+def cut_power(stage: Stage, members: Sequence[str], tears: Mapping[str, Tear] | None = None) -> dict[str, Loss]:
     """Cut the power of these members at the same moment. `power_on` or `sandbox start` starts them again.
 
-    The stage needs `disks`. Members that are off already are left out.
+    The stage needs `disks`. `tears`: how to tear the relay logs, by member. Members that are off already are left out.
 
     All processes are frozen before the first one dies: a replica that saw its primary die would sync its relay log.
     And all are dead before a disk is cut: an fsync that runs during the cut succeeds, although its data are lost."""
@@ -33,7 +33,11 @@ def cut_power(stage: Stage, members: Sequence[str], tear: Tear = Tear.NONE) -> d
     on_all(lambda name: stage.sandbox.host(name).freeze(timeout=KILL_S), running)
     on_all(lambda name: stage.sandbox.kill(name, Target.HOST), running)
     losses: dict[str, Loss] = {}
-    on_all(lambda name: losses.update({name: _lose_unsynced(stage, name, tear)}), running)
+
+    def lose(name: str) -> None:
+        losses[name] = _lose_unsynced(stage, name, (tears or {}).get(name, Tear.NONE))
+
+    on_all(lose, running)
     return losses
 
 
