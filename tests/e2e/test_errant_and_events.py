@@ -186,6 +186,8 @@ def test_a_memory_table_after_a_restart_and_then_a_real_write(stage: Stage) -> N
 def test_events_run_after_a_power_failure(stage: Stage) -> None:
     """With semi-sync, the primary stays away until another member has taken over. A group needs all members."""
     old, in_group = stage.healthy_primary(), is_group(stage)
+    if not in_group:
+        stage.acknowledge_from("disk")
     run(stage, old, "ALTER EVENT jobs.early ENABLE")
     for name in stage.sandbox.layout.names:
         stage.sandbox.kill(name, Target.HOST)
@@ -195,6 +197,8 @@ def test_events_run_after_a_power_failure(stage: Stage) -> None:
         stage.wait_new_primary(old)
     stage.sandbox.start(old, Target.HOST)
     wait_for_events(stage, "early", "late")
+    if not in_group:
+        stage.acknowledge_from("memory")
 
 
 def test_an_account_from_an_earlier_release_is_reported_until_bootstrap(stage: Stage) -> None:

@@ -183,6 +183,7 @@ def test_somebody_wrote_to_two_replicas_during_a_complete_outage(stage: Stage) -
     lost = wait_for_all_votes(stage).primary
     assert lost
     strays = [m for m in stage.sandbox.layout.names if m != lost]
+    stage.acknowledge_from("disk")  # otherwise no failover would begin
     with stage.writing() as writer:
         assert writer.wait_for(20, 60)
     stage.wait_equal(lost)
@@ -205,6 +206,7 @@ def test_somebody_wrote_to_two_replicas_during_a_complete_outage(stage: Stage) -
     assert wait_for_all_votes(stage).primary == lost
     stage.verify(writer)
     assert {e.member for e in stage.history() if e.kind == "errant-saved"} >= set(strays)
+    stage.acknowledge_from("memory")
 
 
 def test_two_people_force_different_survivors(stage: Stage) -> None:
