@@ -115,9 +115,12 @@ NODES ?= 3
 WITNESSES ?= 0
 ENGINE ?= semi-sync
 DBA ?= all
-chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root
+POWER_CUTS ?= no
+ACKNOWLEDGE_FROM ?=
+chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data
 	$(BIN)/python -m tests.chaos --minutes $(MINUTES) --nodes $(NODES) --witnesses $(WITNESSES) --set engine=$(ENGINE) \
-	  --dba $(DBA) $(if $(SEED),--seed $(SEED))
+	  --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
+	  $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
 
 pictures: $(READY) ## record the terminal pictures of the documentation again
 	$(BIN)/python docs/pictures/draw.py

@@ -35,7 +35,9 @@ def main() -> int:
     parser.add_argument(
         "--dba", type=habits, default="all", metavar="HABIT,...", help=f"none, or some of: {', '.join(Habit)} [all]"
     )
-    parser.add_argument("--no-disks", action="store_true", help="where no file system on a loop device can be mounted")
+    disks = parser.add_mutually_exclusive_group()
+    disks.add_argument("--no-disks", action="store_true", help="where no file system on a loop device can be mounted")
+    disks.add_argument("--power-cuts", action="store_true", help="hosts lose what they have not synced; adds blackouts")
     parser.add_argument("--directory", type=Path, help="an empty or new one for the journals; kept [a temporary one]")
     options = parser.parse_args()
     plan = Plan(
@@ -45,6 +47,7 @@ def main() -> int:
         witnesses=options.witnesses,
         settings=tuple(options.set),
         disks=not options.no_disks,
+        power_cuts=options.power_cuts,
         habits=options.dba,
     )
     directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-"))

@@ -34,7 +34,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
 
     Only writes that began after `counts_from` show that the cluster survived: before, an old lease may still hold.
     `cut_off`: the victim's own acknowledgements show nothing. `timed_out`: the cluster has had all its time.
-    `sighting`: the rows of the member that accepted writes at the end."""
+    `sighting`: the rows of the member that accepted writes at the end.
+
+    After a blackout, the other members were off too. `waited`: status said that they have forgotten, and how to go on.
+    `may_wait`: they acknowledged from memory."""
 
     claim: Claim
     fault: str
@@ -45,15 +48,20 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     cut_off: bool = False
     timed_out: bool = False
     sighting: Sighting | None = None
+    waited: bool = False
+    may_wait: bool = False
 
 
 class Judged(msgspec.Struct):
-    """How many claims were judged, right or wrong. `disturbed`: trials in which something else happened."""
+    """How many claims were judged, right or wrong. `disturbed`: trials in which something else happened.
+
+    `waited`: blackouts after which the cluster waited for its primary, and said so."""
 
     trials: int = 0
     disturbed: int = 0
     tolerated: int = 0
     nothing_at_risk: int = 0
+    waited: int = 0
 
 
 def check_claims(
@@ -68,7 +76,11 @@ def check_claims(
             continue
         false_claim = f"false claim ({trial.claim}) before {trial.fault} {trial.victim} @{trial.failed_at:.3f}"
         resumed = any(shows_survival(op, trial) for op in operations)
-        if trial.claim.promises_writes and (resumed or trial.timed_out):
+        if trial.waited and not resumed:
+            judged.waited += 1
+            if not trial.may_wait:
+                found.append(f"{false_claim}: members have forgotten, although they acknowledge from disk")
+        elif trial.claim.promises_writes and (resumed or trial.timed_out):
             judged.tolerated += 1
             if not resumed:
                 found.append(f"{false_claim}: writes did not resume in {trial.until - trial.failed_at:.0f} s")

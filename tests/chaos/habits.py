@@ -64,12 +64,15 @@ Steps = Generator[Began | str, None, None]
 
 @dataclasses.dataclass(frozen=True)
 class Desk:
-    """What the DBA works with. `writes`: the journal of their own transactions."""
+    """What the DBA works with. `writes`: the journal of their own transactions.
+
+    With `power_cuts`, the DBA leaves the syncing of logs alone: to change it is a known gap."""
 
     stage: Stage
     writes: Journal
     outsider: OutsideReplica | None
     rebuild: Callable[[str], object]
+    power_cuts: bool = False
 
     def root(self, member: str) -> Connection:
         conn = connect(root_of(self.stage, member), connect_timeout=1.0, timeout=CALL_SECONDS)
@@ -186,9 +189,10 @@ def long_ddl(desk: Desk, status: ClusterStatus, draw: float) -> Steps:
 
 
 def changed_globals(desk: Desk, _: ClusterStatus, draw: float) -> Steps:
+    choices = [values for values in GLOBALS if not (desk.power_cuts and "sync_binlog" in values)]
     wanted = {
         name: value.format(database=desk.stage.database) if isinstance(value, str) else value
-        for name, value in _pick(GLOBALS, draw * 100 % 1).items()
+        for name, value in _pick(choices, draw * 100 % 1).items()
     }
     statement = "SET " + ", ".join(f"GLOBAL {name} = %s" for name in wanted)
     earlier: dict[str, Row] = {}

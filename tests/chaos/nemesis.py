@@ -22,9 +22,11 @@ from raftctl.sandbox.cluster import Target
 from tests.chaos.checker import Lapse
 from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Happened, Journal
 from tests.chaos.outcome import describe
+from tests.chaos.power import Power
 from tests.chaos.schedule import Fault, Kind, Whom
 from tests.chaos.settings import Settings
 from tests.support.disk import Disk
+from tests.support.power_cuts import power_on
 from tests.support.stage import Stage
 
 STATUS_SECONDS: Final = 1.5  # a fault does not wait long to learn who has which role
@@ -46,9 +48,13 @@ _DDL: Final = (
 
 
 class Nemesis:
-    """`done` counts the faults by kind and target. `has_outsider`: see Settings."""
+    """`done` counts the faults by kind and target. `has_outsider`: see Settings.
 
-    def __init__(self, stage: Stage, journal: Journal, has_outsider: Callable[[str], bool]) -> None:
+    With `power_cuts`, a host that is killed loses all that it has not synced."""
+
+    def __init__(
+        self, stage: Stage, journal: Journal, has_outsider: Callable[[str], bool], *, power_cuts: bool = False
+    ) -> None:
         self._stage = stage
         self._sandbox = stage.sandbox
         self._journal = journal
@@ -56,7 +62,9 @@ class Nemesis:
         self._data = [n for n in self._names if not stage.sandbox.layout.member(n).witness]
         self.done: Counter[str] = Counter()
         self._has_outsider = has_outsider
-        self._by_hand = Settings(stage, journal, has_outsider)
+        self._by_hand = Settings(stage, journal, has_outsider, power_cuts=power_cuts)
+        self._power_cuts = power_cuts
+        self.power = Power(stage)
         self._bad_disks: set[str] = set()
         self._disk_faults = contextlib.ExitStack()
 
@@ -96,15 +104,36 @@ class Nemesis:
 
     # --- faults ----------------------------------------------------------------------------------------
 
-    def _kill(self, fault: Fault, victim: str) -> None:
+    def _kill(self, fault: Fault, victim: str) -> str:
+        if self._power_cuts and fault.target is Target.HOST:
+            return self._cut_power([victim], fault)
         self._sandbox.kill(victim, fault.target, restart=fault.restarts)
+        return ""
 
     def _freeze(self, fault: Fault, victim: str) -> None:
         self._sandbox.freeze(victim, fault.target)
 
-    def _kill_all(self, fault: Fault, _: str) -> None:
+    def _kill_all(self, fault: Fault, _: str) -> str:
+        if self._power_cuts and fault.target is Target.HOST:
+            return self._cut_power(self._names, fault)
         has_it = self._data if fault.target in (Target.MYSQLD, Target.WATCHDOG) else self._names
         _at_once([partial(self._sandbox.kill, name, fault.target) for name in has_it])
+        return ""
+
+    def _blackout(self, fault: Fault, victim: str) -> str:
+        detail = self._cut_power(self._names, fault)
+        power_on(self._stage, self._others(victim))
+        return detail
+
+    def _power_cycle(self, fault: Fault, victim: str) -> str:
+        detail = self._cut_power([victim], fault)
+        power_on(self._stage, [victim])
+        return detail
+
+    def _cut_power(self, names: list[str], fault: Fault) -> str:
+        if self._bad_disks.intersection(names):
+            self._mend_disks()
+        return self.power.cut(names, fault.draw)
 
     def _restart_all(self, fault: Fault, _: str) -> str:
         """Restart all controllers at once, like an upgrade or a bug."""
@@ -274,11 +303,15 @@ class Nemesis:
     def heal(self) -> None:
         """Undo all faults."""
         self._journal.note("heal")
-        self._disk_faults.close()  # first: whoever waits for a disk cannot even be killed
-        self._bad_disks.clear()
+        self._mend_disks()
         self._sandbox.heal()
         _at_once([partial(self._restart_controller, name) for name in self._names])
         self._journal.note("healed", unsettles=NOTICED_SECONDS)
+
+    def _mend_disks(self) -> None:
+        """This comes first: whoever waits for a disk cannot even be killed."""
+        self._disk_faults.close()
+        self._bad_disks.clear()
 
     def _restart_controller(self, name: str) -> None:
         host = self._sandbox.host(name)
@@ -316,6 +349,8 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.STALL_DISK: Nemesis._stall_disk,
     Kind.SLOW_DISK: Nemesis._slow_disk,
     Kind.SETTINGS: Nemesis._settings,
+    Kind.BLACKOUT: Nemesis._blackout,
+    Kind.POWER_CYCLE: Nemesis._power_cycle,
 }
 
 

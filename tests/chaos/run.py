@@ -23,6 +23,7 @@ from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Cli
 from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
 from tests.chaos.nemesis import Nemesis, sleep
+from tests.chaos.power import HOSTS, LOST
 from tests.chaos.schedule import NOT_IN_A_GROUP, OUTSIDERS, Habit, Round, schedule
 from tests.chaos.summary import Result
 from tests.chaos.trials import Trials
@@ -48,6 +49,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     witnesses: int = 0
     settings: tuple[str, ...] = ()
     disks: bool = True  # each member has one of its own, which can stall and be slow
+    power_cuts: bool = False  # a host that is killed loses what it has not synced; this needs `disks`
     pause: float = 0.03
     habits: tuple[Habit, ...] = tuple(Habit)
 
@@ -65,6 +67,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         words += [f"--witnesses {self.witnesses}"] if self.witnesses else []
         words += [f"--set {setting}" for setting in self.settings]
         words += [] if self.disks else ["--no-disks"]
+        words += ["--power-cuts"] if self.power_cuts else []
         words += [] if self.habits == tuple(Habit) else [f"--dba {','.join(self.habits) or 'none'}"]
         return f"python -m tests.chaos {' '.join(words)}"
 
@@ -109,8 +112,12 @@ class _Course:
         self._began, self._wall_ahead = time.monotonic(), time.time() - time.monotonic()
         self._journal = Journal(directory / "nemesis.jsonl")
         self._historian = outcome.Historian(made)
-        self._nemesis = Nemesis(made, self._journal, lambda member: self._dba.acknowledges_for(member))
-        self._desk = habits.Desk(made, Journal(directory / "client-dba.jsonl"), outsider, self._nemesis.rebuild)
+        self._nemesis = Nemesis(
+            made, self._journal, lambda member: self._dba.acknowledges_for(member), power_cuts=plan.power_cuts
+        )
+        self._desk = habits.Desk(
+            made, Journal(directory / "client-dba.jsonl"), outsider, self._nemesis.rebuild, plan.power_cuts
+        )
         self._dba = Dba(self._desk, self._journal)
         self._clients = _clients(plan, made, directory)
         default_safety = not any(setting.startswith(("durability", "failover")) for setting in plan.settings)
@@ -142,8 +149,11 @@ class _Course:
     def _break(self) -> None:
         until, sandbox = time.monotonic() + 60 * self._plan.minutes, self._made.sandbox
         targets = (Target.WATCHDOG,) if "watchdog" in sandbox.host(sandbox.layout.names[0]).units() else ()
+        rounds = schedule(
+            self._plan.seed, targets=targets, habits=self._plan.possible_habits, power_cuts=self._plan.power_cuts
+        )
         try:
-            for plan in schedule(self._plan.seed, targets=targets, habits=self._plan.possible_habits):
+            for plan in rounds:
                 if time.monotonic() > until:
                     break
                 self._rounds += 1
@@ -240,7 +250,7 @@ class _Course:
         violations += _judge(operations, contents, counts)
         effects = self._effects()
         if not violations:
-            proved = effects | {"claims": judged.tolerated}
+            proved = effects | {"claims": judged.tolerated} | self._power_effects()
             required = proved if self._plan.minutes >= THOROUGH_MINUTES else ()
             violations += checker.check_effort(self._dba.tried, proved, required=required)
         excerpt = timeline.write(
@@ -268,9 +278,17 @@ class _Course:
             sightings=len(self._sightings),
             last_status=outcome.describe(made.status()),
             excerpt=excerpt if violations else [],
+            power=dict(sorted(self._nemesis.power.done.items())),
         )
         (directory / "result.json").write_bytes(msgspec.json.format(msgspec.json.encode(result), indent=1))
         return result
+
+    def _power_effects(self) -> dict[str, int]:
+        """Power cuts show nothing about `memory` unless a replica has lost what it had received."""
+        if not self._plan.power_cuts:
+            return {}
+        forgets = self._trials.from_memory and not self._plan.is_group
+        return {"power cuts": self._nemesis.power.done[LOST if forgets else HOSTS]}
 
     def _effects(self) -> dict[str, int]:
         """The root job shows something only if it is both acknowledged and refused."""

@@ -34,6 +34,8 @@ class Kind(enum.StrEnum):
     STALL_DISK = "stall-disk"  # no write of a member returns, controller and logs included
     SLOW_DISK = "slow-disk"  # each may take a quarter of a second
     SETTINGS = "settings"  # what acknowledgements rest on, changed by hand on the primary
+    BLACKOUT = "blackout"  # all hosts lose power, and all but one return at once
+    POWER_CYCLE = "power-cycle"  # a host loses power, and returns at once
 
 
 class Habit(enum.StrEnum):
@@ -133,17 +135,24 @@ _ACTS: Final = {0: 3, 1: 5, 2: 2}
 TRIAL_SHARE: Final = 0.3
 HOLD_SECONDS: Final = 8.0
 CALM_SECONDS: Final = 5.0
+POWER_SHARE: Final = 0.4
+BOOT_SECONDS: Final = 15.0  # until a host that has returned may take part in a failover
 
 
-def schedule(seed: int, *, targets: tuple[Target, ...] = (), habits: Collection[Habit] = ()) -> Iterator[Round]:
+def schedule(
+    seed: int, *, targets: tuple[Target, ...] = (), habits: Collection[Habit] = (), power_cuts: bool = False
+) -> Iterator[Round]:
     """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
-    `targets`: more targets than mysqld, controller and host, for example a watchdog."""
+    `targets`: more targets than mysqld, controller and host, for example a watchdog. `power_cuts` adds rounds."""
     choose, acts = random.Random(f"{seed} trials"), _acts(seed, habits)
+    power = random.Random(f"{seed} power")
     for number, plan in enumerate(_rounds(seed, targets)):
         trial = _trial(choose)
         if choose.random() < TRIAL_SHARE or not number:
             yield from _with_acts(trial, next(acts))
+        if power_cuts and (power.random() < POWER_SHARE or not number):
+            yield _power_round(power)
         yield from _with_acts(plan, next(acts))
 
 
@@ -161,6 +170,24 @@ def _trial(choose: random.Random) -> Round:
         kind, target = _pick(choose, _LOSSES)
         faults.append(Fault(kind, _pick(choose, _WHOM), target, 0.0, choose.random(), restarts=False))
     return Round(tuple(faults), hold=0.0, until_healthy=choose.random() < 0.3, calm=0.0, is_trial=True)
+
+
+def _power_round(choose: random.Random) -> Round:
+    """Chance alone would rarely lose the primary while a replica has forgotten (rule R13)."""
+
+    def fault(kind: Kind, whom: Whom, after: float = 0.0) -> Fault:
+        target = _pick(choose, {Target.HOST: 2, Target.MYSQLD: 1}) if kind is Kind.KILL else Target.HOST
+        return Fault(kind, whom, target, after, choose.random(), restarts=False)
+
+    share, until_healthy = choose.random(), choose.random() < 0.5
+    if share < 0.4:
+        return Round((fault(Kind.BLACKOUT, Whom.PRIMARY),), 0.0, until_healthy, calm=0.0, is_trial=True)
+    if share < 0.55:
+        faults = (fault(Kind.BLACKOUT, _pick(choose, _WHOM)),)
+    else:
+        pause = choose.choice((0.0, choose.uniform(0, BOOT_SECONDS)))
+        faults = (fault(Kind.POWER_CYCLE, Whom.OTHER), fault(Kind.KILL, Whom.PRIMARY, pause))
+    return Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy, calm=0.0)
 
 
 def _acts(seed: int, habits: Collection[Habit]) -> Iterator[tuple[Act, ...]]:

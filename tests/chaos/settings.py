@@ -30,12 +30,12 @@ UNSAFE: Final = (
     "SET GLOBAL rpl_semi_sync_source_wait_no_replica = OFF",
     "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1",
 )
-# No acknowledgement depends on these as long as no machine loses power, and none does here.
+# No acknowledgement depends on these.
 SAFE: Final = (
     "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 9",
     "SET GLOBAL rpl_semi_sync_source_wait_point = AFTER_COMMIT",
-    "SET GLOBAL sync_binlog = 0, GLOBAL innodb_flush_log_at_trx_commit = 2",
 )
+SAFE_WITH_POWER: Final = ("SET GLOBAL sync_binlog = 0, GLOBAL innodb_flush_log_at_trx_commit = 2",)
 # Either nothing is acknowledged there, or not without the replicas.
 _IN_FORCE: Final = f"""
 SELECT @@GLOBAL.super_read_only OR (
@@ -56,11 +56,14 @@ class Settings:
 
     `has_outsider`: whether an outside replica was told to acknowledge the writes of a member."""
 
-    def __init__(self, stage: Stage, journal: Journal, has_outsider: Callable[[str], bool]) -> None:
+    def __init__(
+        self, stage: Stage, journal: Journal, has_outsider: Callable[[str], bool], *, power_cuts: bool
+    ) -> None:
         make_dba(stage)
         self._stage = stage
         self._journal = journal
         self._has_outsider = has_outsider
+        self._statements = UNSAFE + SAFE + (() if power_cuts else SAFE_WITH_POWER)
         self._pool = ThreadPoolExecutor(max_workers=16)
         self._watches: list[Future[Lapse]] = []
         self._give_up_at = float("inf")
@@ -71,8 +74,7 @@ class Settings:
         Returns the statement."""
         if not acks:
             raise RefusedError("commits wait for nobody", reason="no-acks")
-        statements = UNSAFE + SAFE
-        statement = statements[int(draw * len(statements))]
+        statement = self._statements[int(draw * len(self._statements))]
         login = dba_login(self._stage, primary)
         lapse = Lapse(member=primary, since=time.monotonic(), what=statement)
         try:

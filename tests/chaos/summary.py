@@ -15,6 +15,7 @@ class Result(msgspec.Struct):
 
     `faults` are counted by kind, `decisions` by kind of history entry, `tried` and `effects` by habit.
     `sightings`: how often a member's rows were checked in the course of the run.
+    `power`: the cuts of hosts, how their relay logs were torn, and the received transactions that these lost.
     `excerpt`: the story around the first violation."""
 
     command: str
@@ -31,6 +32,7 @@ class Result(msgspec.Struct):
     sightings: int
     last_status: str
     excerpt: list[str]
+    power: dict[str, int] = {}
 
 
 def summary(result: Result, directory: Path) -> str:
@@ -47,10 +49,12 @@ def summary(result: Result, directory: Path) -> str:
             f" {c.forgiven} of them are gone"
         ),
         "faults: " + ", ".join(f"{kind} {n}" for kind, n in result.faults.items()),
+        "power: " + (", ".join(f"{kind} {n}" for kind, n in result.power.items()) or "no data were dropped"),
         "DBA, with effect: " + (", ".join(_effect(result, habit) for habit in result.effects) or "none"),
         (
             f"claims judged in {judged.trials} trials ({judged.disturbed} disturbed): a failure is tolerated"
-            f" {judged.tolerated}, nothing is at risk {judged.nothing_at_risk};"
+            f" {judged.tolerated}, nothing is at risk {judged.nothing_at_risk},"
+            f" the cluster waits for its primary {judged.waited};"
             f" members read on the way {result.sightings}"
         ),
         "decisions: " + ", ".join(f"{kind} {n}" for kind, n in result.decisions.items()),

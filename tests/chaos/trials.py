@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
+from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
 from tests.chaos import outcome
@@ -16,13 +18,14 @@ from tests.chaos.claims import Claim, Trial, shows_survival
 from tests.chaos.clients import Client
 from tests.chaos.journal import Journal
 from tests.chaos.nemesis import Nemesis
-from tests.chaos.schedule import Fault, Kind
+from tests.chaos.schedule import BOOT_SECONDS, Fault, Kind
 from tests.support.stage import Stage
 
 RESUME_SECONDS: Final = 90.0  # more than failover.cooldown
 UNPROMISED_SECONDS: Final = 3.0  # where status promised nothing
 READY_SECONDS: Final = 15.0
 STATUS_SECONDS: Final = 6.0
+WAITS_SECONDS: Final = 6.0  # a cluster that says that it waits gets this long to promote somebody all the same
 
 
 class Trials:
@@ -36,7 +39,9 @@ class Trials:
         self._nemesis = nemesis
         self._clients = clients
         self._default_safety = default_safety
-        self._lease_seconds = nemesis.state().settings.lease_ttl
+        settings = nemesis.state().settings
+        self._lease_seconds = settings.lease_ttl
+        self.from_memory = settings.acknowledge_from == "memory"
         self.held: list[Trial] = []
 
     def await_claim(self, until: float) -> None:
@@ -58,6 +63,10 @@ class Trials:
             at_risk=status.at_risk.transactions,
             is_redundant=self._default_safety and status.quorum.voters >= 3 and with_data >= 2,
         )
+        is_blackout = fault.kind is Kind.BLACKOUT
+        if is_blackout and (status.engine == "group" or with_data < 3):  # these may wait for the missing host
+            claim = msgspec.structs.replace(claim, failures_tolerated=0, is_redundant=False)
+        patience = BOOT_SECONDS if is_blackout else UNPROMISED_SECONDS
         struck = self._nemesis.cause(fault, status)
         if struck is None or not any(row.name == struck.whom and row.via == "api" for row in status.members):
             return
@@ -68,14 +77,20 @@ class Trials:
             victim=struck.whom,
             failed_at=struck.at,
             counts_from=counts_from,
-            until=counts_from + (RESUME_SECONDS if claim.promises_writes else UNPROMISED_SECONDS),
+            until=counts_from + (RESUME_SECONDS if claim.promises_writes else patience),
             cut_off=fault.kind is Kind.ISOLATE or fault.target is Target.HOST,
+            may_wait=is_blackout and self.from_memory,
         )
         self.held.append(self._watch(trial, until))
 
     def _watch(self, trial: Trial, until: float) -> Trial:
-        while not (writer := self._writer(trial)) and time.monotonic() < min(trial.until, until):
+        waits_since, waited = math.inf, False
+        while not (writer := self._writer(trial)) and not waited and time.monotonic() < min(trial.until, until):
             time.sleep(0.1)
+            if trial.fault == Kind.BLACKOUT:
+                now = time.monotonic()
+                waits_since = min(waits_since, now) if _waits_for_its_primary(self._stage.status()) else math.inf
+                waited = now - waits_since >= WAITS_SECONDS
         sighting = None
         if writer and trial.claim.at_risk == 0:
             with contextlib.suppress(RaftctlError):
@@ -85,9 +100,18 @@ class Trials:
         if timed_out and trial.claim.promises_writes:
             outcome.snapshot(self._stage, self._journal.directory / f"false-claim-{len(self.held) + 1}.json")
             self._journal.note("status", "", outcome.describe(self._stage.status()))
-        return msgspec.structs.replace(trial, until=time.monotonic(), timed_out=timed_out, sighting=sighting)
+        return msgspec.structs.replace(
+            trial, until=time.monotonic(), timed_out=timed_out, sighting=sighting, waited=waited
+        )
 
     def _writer(self, trial: Trial) -> str:
         """Return the member that acknowledges writes now, or ""."""
         latest = (client.latest for client in self._clients)
         return next((op.member for op in latest if op and shows_survival(op, trial)), "")
+
+
+def _waits_for_its_primary(status: ClusterStatus) -> bool:
+    """Whether status says that members have forgotten (rule R13), and how to go on without the primary."""
+    has_forgotten = any(issue.code == IssueCode.ACKNOWLEDGEMENTS_FORGOTTEN for issue in status.issues)
+    survivors = (issue.text.partition("raftctl force-members ")[2] for issue in status.issues)
+    return has_forgotten and any(text.startswith(tuple(row.name for row in status.members)) for text in survivors)

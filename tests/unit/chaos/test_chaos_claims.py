@@ -37,6 +37,18 @@ def test_true_claims_pass_and_are_counted() -> None:
     assert judge(trial, BEFORE, AFTER) == (0, Judged(trials=1, tolerated=1, nothing_at_risk=1))
 
 
+def test_after_a_blackout_a_cluster_may_wait_only_with_memory_and_if_it_says_so() -> None:
+    waited = replace(TRIAL, fault="blackout", timed_out=False, waited=True)
+    assert judge(replace(waited, may_wait=True), BEFORE) == (0, Judged(trials=1, waited=1))
+    assert judge(waited, BEFORE) == (1, Judged(trials=1, waited=1))
+    assert judge(replace(TRIAL, fault="blackout", may_wait=True), BEFORE) == (1, Judged(trials=1, tolerated=1))
+
+
+def test_a_cluster_that_may_wait_and_goes_on_must_have_every_write() -> None:
+    trial = replace(TRIAL, may_wait=True, timed_out=False, sighting=Sighting(member="db2", since=10.0, numbers=[]))
+    assert judge(trial, BEFORE, AFTER) == (1, Judged(trials=1, tolerated=1, nothing_at_risk=1))
+
+
 @pytest.mark.parametrize(
     "change",
     [

@@ -19,7 +19,15 @@ def test_a_seed_has_one_schedule() -> None:
 
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
-    assert {fault.kind for plan in rounds(1, 400) for fault in plan.faults} == set(Kind) == set(DEEDS)
+    with_power_cuts = itertools.islice(schedule(1, power_cuts=True), 600)
+    assert {fault.kind for plan in with_power_cuts for fault in plan.faults} == set(Kind) == set(DEEDS)
+
+
+def test_power_cuts_only_add_rounds() -> None:
+    plans = list(itertools.islice(schedule(1, habits=tuple(Habit), power_cuts=True), 100))
+    others = [plan for plan in plans if plan.faults[0].kind not in (Kind.BLACKOUT, Kind.POWER_CYCLE)]
+    assert 50 < len(others) < 90
+    assert others == rounds(1, len(others))
 
 
 def test_every_habit_comes_soon_and_is_carried_out() -> None:
