@@ -6,9 +6,11 @@ import json
 from pathlib import Path
 
 import pytest
+import yaml
 
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.sandbox.layout import CLUSTER
 from tests.support.releases import Release
 from tests.support.stage import CALM, start_stage
 
@@ -29,7 +31,10 @@ def test_the_version_rises_on_request_and_keeps_the_old_release_out(
             status = stage.wait_healthy()
             return status.durability.acknowledge_from, status.cluster_version
 
-        assert now() == ("disk", 2)
+        document = yaml.safe_load(stage.sandbox.inventory.read_text())
+        del document["all"]["children"][CLUSTER]["vars"]["raftctl"]["acknowledge_from"]  # as in an inventory for 1.0.0
+        stage.sandbox.inventory.write_text(yaml.safe_dump(document, sort_keys=False))
+        assert (now(), answer("config", "show")["differs"]) == (("disk", 2), [])
         answer("config", "set", "acknowledge_from=memory", "--yes")
         assert now() == ("memory", 3)
 
@@ -37,7 +42,7 @@ def test_the_version_rises_on_request_and_keeps_the_old_release_out(
         old.run(*inventory, "config", "set", "failover.cooldown=7s", "--yes")
         refused = old.attempt(*inventory, "bootstrap", "--yes")
         assert (refused.returncode != 0, "no_rollback_to" in refused.stdout + refused.stderr) == (True, True)
-        assert answer("bootstrap", "--dry-run")["changed"] == []
+        assert answer("bootstrap", "--dry-run")["plan"] == [f"nothing to do: {CLUSTER} is set up"]
         assert now() == ("memory", 3)
 
         changed = answer("config", "set", "acknowledge_from=disk", "raft.election_timeout=4s", "--yes")
