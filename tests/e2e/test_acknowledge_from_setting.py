@@ -42,7 +42,7 @@ def test_the_version_rises_on_request_and_keeps_the_old_release_out(
         old.run(*inventory, "config", "set", "failover.cooldown=7s", "--yes")
         refused = old.attempt(*inventory, "bootstrap", "--yes")
         assert (refused.returncode != 0, "no_rollback_to" in refused.stdout + refused.stderr) == (True, True)
-        assert answer("bootstrap", "--dry-run")["changed"] == []
+        assert answer("bootstrap", "--dry-run")["plan"] == [f"nothing to do: {CLUSTER} is set up"]
         assert now() == ("memory", 3)
 
         changed = answer("config", "set", "acknowledge_from=disk", "raft.election_timeout=4s", "--yes")
