@@ -100,8 +100,9 @@ mutants: $(READY) ## break every rule of Raft and of the decisions once, and see
 
 ROUNDS ?= 5
 PART ?=
-bench: $(READY) ## failover, switchover and throughput beside MySQL alone, in ROUNDS rounds; PART: only one part; as root
-	$(BIN)/python -m tests.bench --rounds $(ROUNDS) $(if $(PART),--part $(PART))
+ARGS ?=
+bench: $(READY) ## throughput and failover beside MySQL alone, in ROUNDS rounds; PART: only these; ARGS=--help; as root
+	$(BIN)/python -m tests.bench --rounds $(ROUNDS) $(if $(PART),--part $(PART)) $(ARGS)
 
 bench-raft: $(READY) ## our Raft beside etcd and PySyncObj, in ROUNDS interleaved rounds
 	$(BIN)/python -m tests.bench.raft_against_peers --rounds $(ROUNDS)

@@ -1,52 +1,48 @@
-"""MySQL without raftctl, for comparison: Group Replication alone, and semi-sync changed by a script of bare SQL.
+"""MySQL without raftctl, for comparison: Group Replication, plain semi-sync, and failover by a script of bare SQL.
 
-The servers have the same options and the same network as raftctl's, but no controllers."""
+The servers have the same sizes and the same network as raftctl's, but no controllers. All but `Plain` also have
+raftctl's option file."""
 
 from __future__ import annotations
 
 import abc
 import contextlib
 import select
-import shutil
-import tempfile
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import ClassVar, Final
 
-from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
-from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
+from raftctl.mysql.client import Endpoint, unverified_tls
+from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
+from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.layout import Shape
 from raftctl.secret import Secret
+from tests.bench.sandboxes import as_root, place, planned
 
 DATABASE: Final = "app"
 USER: Final = "app"
 PASSWORD: Final = "only-for-the-benchmark"
 GROUP: Final = "7d1bfbc2-6a4b-4d39-9d5c-0d0f5ac1a001"
-STATEMENT_SECONDS: Final = 100.0
 _ACCOUNT = f"'{USER}'@'%' IDENTIFIED BY '{PASSWORD}'"
 
 
 class Unmanaged(abc.ABC):
-    """Some servers. `admin` are root's connections, opened before anything happens."""
+    """Some servers. `admin` are root's connections, opened before anything happens.
+
+    `options`: what mysqld gets instead of raftctl's option file."""
+
+    options: ClassVar[dict[str, str] | None] = None
 
     def __init__(self, sandbox: AnySandbox) -> None:
         self.sandbox = sandbox
         self.names = sandbox.layout.names
         self.primary = self.names[0]
-        self.admin = {name: self._connect(name) for name in self.names}
+        self.admin = {name: as_root(place(sandbox, name).socket) for name in self.names}
         for step in (self._prepare, self.configure):
             for name in self.names:
                 step(name)
-
-    def _connect(self, name: str) -> Connection:
-        layout = self.sandbox.layout
-        path = layout.place(self.sandbox.directory, layout.member(name)).socket
-        root = Endpoint(user="root", password=Secret(""), unix_socket=str(path))
-        return connect(root, connect_timeout=5.0, timeout=STATEMENT_SECONDS)
 
     def _prepare(self, name: str) -> None:
         run = self.admin[name].execute
@@ -125,15 +121,19 @@ class Script(Unmanaged):
 
     This is the lower limit: it has no quorum, proves nothing, and knows at once what has failed."""
 
+    sync_relay_log: ClassVar[str] = "DEFAULT"
+    channel: ClassVar[str] = "SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, SOURCE_CONNECT_RETRY = 1,"
+
     def configure(self, name: str) -> None:
         run = self.admin[name].execute
+        run(f"SET GLOBAL sync_relay_log = {self.sync_relay_log}")
         run("SET GLOBAL rpl_semi_sync_replica_enabled = ON")
         run("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = %s", (len(self.names) // 2,))
         if name == self.primary:
             run("SET GLOBAL rpl_semi_sync_source_enabled = ON")
             return
         run("SET GLOBAL super_read_only = ON")
-        self._follow(name, self.primary, "SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, SOURCE_CONNECT_RETRY = 1,")
+        self._follow(name, self.primary, self.channel)
         run("START REPLICA")
 
     def _follow(self, name: str, source: str, more: str = "") -> None:
@@ -153,7 +153,7 @@ class Script(Unmanaged):
         self.admin[target].execute("STOP REPLICA")
         self.admin[target].execute("RESET REPLICA ALL")
         self.admin[old].execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
-        self._follow(old, target, "SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, SOURCE_CONNECT_RETRY = 1,")
+        self._follow(old, target, self.channel)
         self.admin[old].execute("START REPLICA")
         self.primary = target
 
@@ -204,20 +204,29 @@ class Script(Unmanaged):
         self._move([name for name in replicas if name != target], target)
 
 
+class ScriptFromDisk(Script):
+    """The script with replicas that sync before they acknowledge."""
+
+    sync_relay_log: ClassVar[str] = "1"
+
+
+class Plain(Script):
+    """Lossless semi-sync at MySQL's defaults: also for the applier's workers and for TLS."""
+
+    options: ClassVar[dict[str, str] | None] = {
+        "gtid_mode": "ON",
+        "enforce_gtid_consistency": "ON",
+        "plugin_load_add": '"semisync_source.so;semisync_replica.so"',
+        "rpl_semi_sync_source_timeout": str(SEMI_SYNC_TIMEOUT_MS),  # lossless: it never becomes asynchronous
+        "max_connections": "500",  # as in raftctl's sandbox
+    }
+    channel: ClassVar[str] = "SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1,"
+
+
 @contextlib.contextmanager
 def start_unmanaged(kind: type[Unmanaged], *, nodes: int = 3) -> Iterator[Unmanaged]:
     """Start `nodes` servers in network namespaces, and remove them at the end."""
-    parent = Path(tempfile.mkdtemp(prefix="rc-"))
-    directory = parent / "s"
     settings = {"engine": "group"} if issubclass(kind, GroupAlone) else {}
-    try:
-        with exclusive(directory):
-            sandbox = open_or_plan(directory, Shape(nodes, 0, True, settings))
-        try:
-            sandbox.start_all()
-            yield kind(sandbox)
-        finally:
-            with contextlib.suppress(MySQLError):
-                sandbox.down(purge=True)
-    finally:
-        shutil.rmtree(parent, ignore_errors=True)
+    with planned(Shape(nodes, 0, True, settings, bootstrap=kind.options is None), kind.options) as sandbox:
+        sandbox.start_all()
+        yield kind(sandbox)

@@ -1,0 +1,30 @@
+"""What a run measures, and for how long."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+WORKLOADS: Final = ("oltp_write_only", "oltp_read_write")
+DISKS: Final = {"local": 0.0, "slow": 0.001}  # the seconds that are added to each fsync
+
+
+@dataclasses.dataclass(frozen=True)
+class Choices:
+    """The fields are the options of the command. `candidates`: further systems, each with its options for mysqld."""
+
+    rounds: int = 5
+    faults: int = 5
+    idle_seconds: int = 30
+    seconds: int = 5
+    workloads: Sequence[str] = WORKLOADS
+    clients: Sequence[int] = (1, 16, 64)
+    disks: Sequence[str] = tuple(DISKS)
+    candidates: Mapping[str, Mapping[str, str]] = dataclasses.field(default_factory=dict)
+
+
+def in_turn(names: Sequence[str], number: int) -> list[str]:
+    """Return the order for turn `number`: each name is the first equally often."""
+    first = number % len(names) if names else 0
+    return [*names[first:], *names[:first]]

@@ -1,0 +1,126 @@
+"""The MySQL clusters that are compared, with and without raftctl."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Final
+
+from raftctl.cli.changes import parse_settings
+from raftctl.hosts.services import Unit
+from raftctl.mysql.client import Endpoint, connect
+from raftctl.sandbox.base import AnySandbox
+from raftctl.sandbox.layout import Shape
+from tests.bench import names
+from tests.bench.aged import AGES, Age, Crowd, start_aged
+from tests.bench.sandboxes import planned
+from tests.bench.unmanaged import (
+    DATABASE,
+    GroupAlone,
+    GroupTuned,
+    Plain,
+    Script,
+    ScriptFromDisk,
+    Unmanaged,
+    start_unmanaged,
+)
+from tests.support.stage import SideClient, Stage, stage_of
+from tests.support.waiting import wait_until
+
+GIVE_UP_SECONDS: Final = 90.0
+PATIENCE_SECONDS: Final = 20.0
+SETTLE_SECONDS: Final = 1.0  # a cluster that has just started still works
+# Within the cooldown, a second failover for the same cause waits a second longer.
+REPEATED: Final = "failover.cooldown=0s"
+
+
+class System:
+    """A running cluster, with or without raftctl."""
+
+    def __init__(self, running: Stage | Unmanaged, crowd: Crowd | None = None) -> None:
+        self.running, self._crowd = running, crowd
+        self.stage = running if isinstance(running, Stage) else None
+        self.sandbox: AnySandbox = running.sandbox
+        self.names = self.sandbox.layout.names
+        with connect(self.endpoint(self.primary), timeout=30.0) as conn:
+            conn.execute(f"CREATE TABLE {DATABASE}.side (id BIGINT AUTO_INCREMENT PRIMARY KEY)")
+        time.sleep(SETTLE_SECONDS)
+
+    @property
+    def primary(self) -> str:
+        return self.stage.healthy_primary() if self.stage else self.running.primary
+
+    def endpoint(self, name: str) -> Endpoint:
+        return self.running.endpoint(name)
+
+    def settle(self) -> None:
+        """Wait until the cluster is as it was before a fault."""
+        assert self.stage
+        self.stage.wait_healthy()
+        if self._crowd:
+            self._crowd.fill()
+        time.sleep(SETTLE_SECONDS)
+
+    def pids(self, unit: Unit) -> list[int]:
+        return [self.sandbox.host(name).services.main_pid(unit, timeout=5.0) for name in self.names]
+
+    def switch_over(self, target: str) -> None:
+        if self.stage is None:
+            self.running.switch_over(target)
+            return
+        done = self.stage.raftctl("switchover", "--to", target, "--yes")
+        assert done.returncode == 0, done.stderr
+
+    @contextlib.contextmanager
+    def writing(self) -> Iterator[dict[str, list[float]]]:
+        """Write to all members. Yields the times of the acknowledged writes by member; the lists grow."""
+        with contextlib.ExitStack() as stack:
+            clients = {
+                name: stack.enter_context(
+                    SideClient(self.endpoint(name), DATABASE, time.monotonic, patience=PATIENCE_SECONDS)
+                )
+                for name in self.names
+            }
+            stack.callback(lambda: [client.leave() for client in clients.values()])
+            acknowledged = {name: client.acknowledged for name, client in clients.items()}
+            wait_until(lambda: len(acknowledged[self.primary]) > 20, what="writes", timeout=30)
+            yield acknowledged
+
+
+@contextlib.contextmanager
+def managed(*settings: str, nodes: int = 3, options: Mapping[str, str] | None = None) -> Iterator[System]:
+    """`settings`: raftctl's. `options`: mysqld's."""
+    with planned(Shape(nodes, 0, True, parse_settings((REPEATED, *settings))), options) as sandbox:
+        yield System(stage_of(sandbox))
+
+
+@contextlib.contextmanager
+def _aged(age: Age) -> Iterator[System]:
+    with start_aged(age, settings=(REPEATED,)) as (stage, crowd):
+        yield System(stage, crowd)
+
+
+@contextlib.contextmanager
+def _unmanaged(kind: type[Unmanaged], *, nodes: int = 3) -> Iterator[System]:
+    with start_unmanaged(kind, nodes=nodes) as running:
+        yield System(running)
+
+
+START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]] = {
+    names.RAFTCTL: managed,
+    names.FROM_DISK: partial(managed, "acknowledge_from=disk"),
+    names.ENGINE_GROUP: partial(managed, "engine=group"),
+    names.FIVE: partial(managed, nodes=5),
+    names.NINE: partial(managed, nodes=9),
+    names.HASTY: partial(managed, "raft.election_timeout=200ms"),
+    names.MEDIUM: partial(_aged, AGES["medium"]),
+    names.LARGE: partial(_aged, AGES["large"]),
+    names.PLAIN: partial(_unmanaged, Plain),
+    names.GROUP: partial(_unmanaged, GroupAlone),
+    names.GROUP_TUNED: partial(_unmanaged, GroupTuned),
+    names.SCRIPT: partial(_unmanaged, Script),
+    names.SCRIPT_FROM_DISK: partial(_unmanaged, ScriptFromDisk),
+    names.SCRIPT_OF_NINE: partial(_unmanaged, Script, nodes=9),
+}

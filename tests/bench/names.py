@@ -1,0 +1,23 @@
+"""The names of the systems, in options and results. docs/performance.md says what each is."""
+
+from typing import Final
+
+RAFTCTL: Final = "raftctl"
+FROM_DISK: Final = "raftctl, disk"
+FIVE: Final = "raftctl, 5 members"
+NINE: Final = "raftctl, 9 members"
+HASTY: Final = "raftctl, 200 ms"
+MEDIUM: Final = "raftctl, medium"
+LARGE: Final = "raftctl, large"
+ENGINE_GROUP: Final = "raftctl, engine group"
+GROUP: Final = "MySQL group, default"
+GROUP_TUNED: Final = "MySQL group, tuned"
+PLAIN: Final = "plain semi-sync"
+SCRIPT: Final = "bare SQL"
+SCRIPT_FROM_DISK: Final = "bare SQL, disk"
+SCRIPT_OF_NINE: Final = "bare SQL, 9 members"
+
+ALL: Final = (
+    *(RAFTCTL, FROM_DISK, FIVE, NINE, HASTY, MEDIUM, LARGE, ENGINE_GROUP),
+    *(GROUP, GROUP_TUNED, PLAIN, SCRIPT, SCRIPT_FROM_DISK, SCRIPT_OF_NINE),
+)

@@ -1,0 +1,89 @@
+"""The parts of the benchmark, and the order in which their clusters run.
+
+Each kind of fault gets new clusters, one system after the other, in each round. So what disturbs the machine disturbs
+all systems alike."""
+
+from __future__ import annotations
+
+import itertools
+import traceback
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from tests.bench import footprint, group_commits, names, outages, throughput
+from tests.bench.choices import Choices, in_turn
+from tests.bench.clusters import START, System
+from tests.bench.results import Results, Samples
+
+Step = Callable[[System, Choices], Samples]
+Measured = tuple[str, str, Samples]  # with its part and its system
+
+
+class Part(NamedTuple):
+    """The `steps` run one after the other on a cluster. `is_harmless`: the next part can use that cluster."""
+
+    systems: tuple[str, ...]
+    steps: tuple[Step, ...] = ()
+    is_harmless: bool = False
+
+
+THROUGHPUT: Final = "throughput"  # it has no steps: its clusters exist side by side
+_ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
+_GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
+_SILENT: Final = (*_ENGINES, *_GROUPS, names.FIVE, names.HASTY)
+_YARDSTICKS: Final = (names.SCRIPT, names.SCRIPT_FROM_DISK)
+PARTS: Final = {
+    THROUGHPUT: Part((names.RAFTCTL, names.FROM_DISK, names.PLAIN)),
+    "idle": Part(_ENGINES, (footprint.idle,), is_harmless=True),
+    "commands": Part(_ENGINES, (footprint.commands,), is_harmless=True),
+    "clusters": Part((names.FIVE,), (footprint.clusters,), is_harmless=True),
+    "switchover": Part((*_ENGINES, *_GROUPS, names.SCRIPT), (outages.switchover,), is_harmless=True),
+    "group-commits": Part((names.ENGINE_GROUP, *_GROUPS), (group_commits.commits,), is_harmless=True),
+    "killed": Part((*_ENGINES, *_GROUPS, names.SCRIPT, names.SCRIPT_OF_NINE, names.NINE), (outages.killed,)),
+    "modes": Part((names.RAFTCTL, names.SCRIPT, names.FROM_DISK, names.SCRIPT_FROM_DISK), (outages.killed,)),
+    "aged": Part((names.RAFTCTL, names.MEDIUM, names.LARGE), (outages.killed, footprint.idle)),
+    "frozen": Part(_SILENT, (outages.frozen,)),
+    "host-lost": Part(_SILENT, (outages.host_lost,)),
+    "isolated": Part(_SILENT, (outages.isolated,)),
+    "returned": Part((names.RAFTCTL,), (outages.returned,)),
+    "outage": Part(_ENGINES, (outages.outage,)),
+    "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),
+}
+
+
+def lives(parts: Collection[str]) -> list[list[str]]:
+    """Return which parts share a cluster: all harmless ones. A fault needs a cluster without work left to do."""
+    stepped = [part for part in PARTS if part in parts and PARTS[part].steps]
+    harmless = [part for part in stepped if PARTS[part].is_harmless]
+    return [life for life in (harmless, *([part] for part in stepped if part not in harmless)) if life]
+
+
+def measure(results: Results, systems: Collection[str], choices: Choices, failed: set[str]) -> Iterator[Measured]:
+    """Measure the parts that `results` names. A part in which a cluster fails goes on, and is added to `failed`."""
+
+    def guarded(parts: Sequence[str], measured: Iterator[Measured]) -> Iterator[Measured]:
+        try:
+            yield from measured
+        except Exception:  # noqa: BLE001 (the samples of the other clusters still count)
+            traceback.print_exc()
+            failed.update(parts)
+
+    if THROUGHPUT in results:
+        chosen = [name for name in PARTS[THROUGHPUT].systems if name in systems]
+        found = throughput.measure(chosen, choices, results[THROUGHPUT])
+        yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
+    for number, life in itertools.product(range(choices.rounds), lives(results)):
+        chosen = list(dict.fromkeys(name for part in life for name in PARTS[part].systems if name in systems))
+        for name in in_turn(chosen, number):
+            parts = [part for part in life if name in PARTS[part].systems]
+            yield from guarded(parts, _on_new_clusters(name, parts, choices))
+
+
+def _on_new_clusters(name: str, parts: Sequence[str], choices: Choices) -> Iterator[Measured]:
+    # The script survives only one fault. It is the yardstick, so it needs as many samples as raftctl.
+    is_used_up = name in _YARDSTICKS and outages.killed in PARTS[parts[0]].steps
+    for _ in range(choices.faults if is_used_up else 1):
+        with START[name]() as system:
+            for part in parts:
+                for step in PARTS[part].steps:
+                    yield part, name, step(system, choices)

@@ -1,0 +1,115 @@
+"""The results as Markdown tables."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from tests.bench import names
+from tests.bench.results import Cell, Run, cells
+
+_LOAD: Final = ("workload", "disk", "clients")
+
+
+def markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    return "\n".join("| " + " | ".join(row) + " |" for row in (head, ["---"] * len(head), *rows))
+
+
+def number(value: float) -> str:
+    """Return two digits, or all before the point."""
+    digits = max(0, 1 - math.floor(math.log10(value))) if value > 0.001 else 3
+    return f"{value:.{digits}f}"
+
+
+def spread(samples: Sequence[float]) -> str:
+    """Return the median, with the smallest and the largest sample."""
+    if not samples:
+        return ""
+    median, low, high = (number(value) for value in (statistics.median(samples), min(samples), max(samples)))
+    return f"**{median}** ({low} to {high})" if len(samples) > 1 else f"**{median}**"
+
+
+def _ratio(value: float | None) -> str:
+    return "" if value is None else f"{value:.2f}"
+
+
+def in_order(systems: Iterable[str]) -> list[str]:
+    """Sort as `names.ALL`. Other names come last."""
+    return sorted(dict.fromkeys(systems), key=lambda name: (*names.ALL, name).index(name))
+
+
+def by_system(runs: Sequence[Run], *, columns: Mapping[str, str], corner: str = "") -> str:
+    """Return a row for each system. `columns`: their titles, by key."""
+    samples = {key: found for run in runs for key, found in run.samples.items()}
+    keys = [key for key in columns if key in samples]
+    systems = in_order(system for key in keys for system in samples[key])
+    rows = ([system, *(spread(samples[key].get(system, ())) for key in keys)] for system in systems)
+    return markdown([corner, *(columns[key] for key in keys)], rows)
+
+
+def modes(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    pairs = {"`memory`": (names.RAFTCTL, names.SCRIPT), "`disk`": (names.FROM_DISK, names.SCRIPT_FROM_DISK)}
+    rows = (
+        [mode, *(spread(run.of("killed", name)) for name in pair), _ratio(run.ratio("killed", *pair))]
+        for mode, pair in pairs.items()
+    )
+    return markdown(["`acknowledge_from`", "raftctl (s)", "bare SQL (s)", "raftctl / bare SQL"], rows)
+
+
+def aged(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    titles = {
+        "killed": "mysqld killed: no writes for (s)",
+        "controller_cpu": "idle controller (% of a core)",
+        "mysqld_cpu": "idle mysqld (% of a core)",
+        "controller_mb": "memory of a controller (MB)",
+    }
+    old = (names.MEDIUM, names.LARGE)
+    rows = (
+        [
+            title,
+            *(spread(run.of(key, name)) for name in (names.RAFTCTL, *old)),
+            *(_ratio(run.ratio(key, name, names.RAFTCTL)) for name in old),
+        ]
+        for key, title in titles.items()
+    )
+    return markdown(["", "new", "medium", "large", "medium / new", "large / new"], rows)
+
+
+def against_plain(runs: Sequence[Run]) -> str:
+    """Return throughput and p99 latency of each system, divided by those of plain semi-sync."""
+    (run,) = runs
+    columns = [
+        (figure, title, system)
+        for system in in_order(run.systems)
+        for figure, title in (("tps", "throughput"), ("p99", "p99"))
+        if system != names.PLAIN and any(run.ratio(cell.key(figure), system, names.PLAIN) for cell in cells(run))
+    ]
+    rows = (
+        [*_load(cell), *(_ratio(run.ratio(cell.key(figure), system, names.PLAIN)) for figure, _, system in columns)]
+        for cell in cells(run)
+    )
+    return markdown([*_LOAD, *(f"{system}: {title}" for _, title, system in columns)], rows) if columns else ""
+
+
+def by_load(runs: Sequence[Run], *, figure: str) -> str:
+    (run,) = runs
+    systems = in_order(run.systems)
+    measured = [cell for cell in cells(run) if cell.key(figure) in run.samples]
+    rows = ([*_load(cell), *(spread(run.of(cell.key(figure), system)) for system in systems)] for cell in measured)
+    return markdown([*_LOAD, *systems], rows) if measured else ""
+
+
+def settings(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    systems = in_order(run.settings)
+    variables = dict.fromkeys(variable for found in run.settings.values() for variable in found)
+    rows = ([f"`{name}`", *(run.settings[system].get(name, "") for system in systems)] for name in variables)
+    return markdown(["", *systems], rows) if systems else ""
+
+
+def _load(cell: Cell) -> list[str]:
+    return [f"`{cell.workload}`", cell.disk, str(cell.clients)]

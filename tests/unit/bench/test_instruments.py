@@ -1,0 +1,72 @@
+"""What the benchmark measures with."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from raftctl.cluster.gtid import GTIDSet
+from tests.bench import aged, footprint, sysbench
+from tests.bench.choices import in_turn
+from tests.bench.slow_disk import slow_disk
+
+SYNCS = """import os, sys, time
+file = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
+print(flush=True)
+for line in sys.stdin:
+    began = time.monotonic()
+    os.fsync(file)
+    os.fdatasync(file)
+    print(time.monotonic() - began, flush=True)
+"""
+REPORT = """
+    transactions:                        612    (301.57 per sec.)
+    queries:                             3672   (1809.42 per sec.)
+Latency (ms):
+         max:                                  140.11
+         99th percentile:                      121.08
+"""
+
+
+@pytest.mark.skipif(not shutil.which("cc"), reason="no C compiler")
+def test_the_slow_disk_is_switched_while_a_process_runs(tmp_path: Path) -> None:
+    command = [sys.executable, "-S", "-c", SYNCS, tmp_path / "file"]
+    with slow_disk() as disk, subprocess.Popen(command, stdin=-1, stdout=-1, text=True) as process:
+
+        def sync(added: float) -> float:
+            disk.add(added)
+            print(file=process.stdin, flush=True)
+            return float(process.stdout.readline())
+
+        process.stdout.readline()
+        assert (disk.controls(process.pid), disk.controls(os.getppid())) == (True, False)
+        assert sync(0.02) >= 0.04
+        assert disk.delayed_calls == 2
+        sync(0)
+        assert disk.delayed_calls == 2
+
+
+def test_the_report_of_sysbench_is_read() -> None:
+    assert sysbench.parse(REPORT) == (612, 301.57, 121.08)
+    with pytest.raises(RuntimeError):
+        sysbench.parse(REPORT.replace("612 ", "0 "))
+
+
+def test_each_system_is_the_first_in_turn() -> None:
+    assert ["".join(in_turn("abc", number)) for number in range(4)] == ["abc", "bca", "cab", "abc"]
+
+
+def test_the_processor_time_of_a_process_is_read() -> None:
+    before, found, after = time.process_time(), footprint.cpu_seconds(os.getpid()), time.process_time()
+    assert before <= found <= after
+
+
+def test_all_old_servers_have_the_same_history() -> None:
+    assert aged.history(50) == aged.history(50)
+    assert len(str(GTIDSet.parse(aged.history(50))).split(",")) == 50
