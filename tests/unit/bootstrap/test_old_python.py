@@ -10,6 +10,7 @@ import inspect
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -18,6 +19,7 @@ import pytest
 
 import raftctl
 from raftctl import socket_owner
+from raftctl.bootstrap.checks.fsync import measure_fsync
 from raftctl.bootstrap.checks.measure import measure
 from raftctl.bootstrap.checks.own_address import own_addresses
 from raftctl.hosts.base import python_command
@@ -62,11 +64,16 @@ def test_a_script_uses_nothing_newer(name: str) -> None:
 
 
 @pytest.mark.skipif(not OLD, reason="no Python 3.6: run `make older`, or set RAFTCTL_TEST_PYTHON_3_6")
-def test_they_run_with_a_real_one(tmp_path: Path) -> None:
+def test_they_run_with_a_real_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftctl.bootstrap.checks.fsync.WAITING_SECONDS", 8.0)  # for a busy machine
     machine = LocalHost("db1", python=OLD)
     for script in SCRIPTS.values():
         machine.run(python_command(OLD, "import sys; compile(sys.argv[1], 'script', 'exec')", script), timeout=30)
     assert measure(machine, [str(tmp_path)]).spaces[0].total_bytes > 0
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind(str(tmp_path / "s"))
+        server.listen()
+        assert measure_fsync(machine, str(tmp_path / "s"), str(tmp_path)) > 0
     assert own_addresses(machine, "127.0.0.1", []) == ()
     host = parse_inventory(b"c: {vars: {raftctl: {}}, hosts: {db1: {}}}").cluster().host("db1")
     (tmp_path / "mysqld").symlink_to(shutil.which("sh"))
