@@ -19,6 +19,7 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failure
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.upgrade_checks import check_upgrade
+from raftctl.bootstrap.checks.write_rate import check_write_rate
 from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
@@ -102,6 +103,7 @@ def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> li
     findings = check_cluster(cluster, facts, credentials.secrets, repairs=not has_cluster)
     if not failures(findings):
         findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
+    findings += check_write_rate(cluster, facts, has_cluster=has_cluster)
     old = [name for name in new if (cluster.credentials / name).exists() and name.endswith(".crt")]
     if old:
         what = f"{', '.join(old)} in {cluster.credentials}: expired, or valid for less than a year"
