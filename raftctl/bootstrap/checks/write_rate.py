@@ -17,7 +17,7 @@ from raftctl.client.api import in_parallel
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, MemberRole, Settings
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory
@@ -46,8 +46,9 @@ class Disk(NamedTuple):
 
 
 def check_write_rate(cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, has_cluster: bool) -> list[Finding]:
-    """Measure on each host whose mysqld answers. Never raises."""
-    servers = {name: found.mysql.variables for name, found in facts.items() if found.mysql is not None}
+    """Measure on each data member whose mysqld answers; other members never acknowledge. Never raises."""
+    data = [host.name for host in cluster.hosts if host.role is MemberRole.DATA]
+    servers = {name: mysql.variables for name in data if (mysql := facts[name].mysql) is not None}
     if cluster.engine is not Engine.SEMI_SYNC or not servers:
         return []
     # The source compresses, and any member may be the source.
@@ -61,7 +62,8 @@ def check_write_rate(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
             return f"{directory}: {str(error).removeprefix(f'{name}: ')}"
 
     disks = in_parallel({name: name for name in servers}, measure, 2 * SCRIPT_SECONDS)
-    mode = _running_mode(cluster, facts) if has_cluster else cluster.settings.acknowledge_from
+    settings = _running_settings(cluster, facts) if has_cluster else cluster.settings
+    mode = settings.acknowledge_from if settings and settings.durability != "async" else None
     return list(judge(cluster.name, disks, acknowledge_from=mode, has_cluster=has_cluster))
 
 
@@ -70,15 +72,15 @@ def relay_log_directory(variables: Mapping[str, str]) -> str:
     return posixpath.normpath(posixpath.join(datadir, posixpath.dirname(variables.get("relay_log_basename", ""))))
 
 
-def _running_mode(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> str | None:
-    """Return the cluster's own `acknowledge_from`, which the inventory need not show. None if nobody answers."""
+def _running_settings(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> Settings | None:
+    """Return the cluster's own settings, which the inventory need not show. None if nobody answers."""
     running = {name: member for name, member in cluster.members().items() if facts[name].controller_active}
     try:
         answers = api_of(cluster).fetch_all(running, "/v1/member", CALL_SECONDS, MemberFacts)
     except RaftctlError:
         return None
     states = [answer.state for answer in answers.values() if not isinstance(answer, str)]
-    return max(states, key=lambda state: state.settings_number).settings.acknowledge_from if states else None
+    return max(states, key=lambda state: state.settings_number).settings if states else None
 
 
 def judge(

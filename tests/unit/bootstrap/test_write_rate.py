@@ -174,5 +174,7 @@ def test_each_host_whose_mysqld_answers_is_measured(home: Path, listener: str) -
     } | {"db3": HostFacts(name="db3", error="no SSH connection")}
     found = {one.host: one.severity for one in check_write_rate(cluster, facts, has_cluster=False)}
     assert (found.keys(), found["db1"], found["db2"]) == ({"db1", "db2", "orders"}, Severity.PASS, Severity.WARN)
+    without_acks = msgspec.structs.replace(cluster, settings=Settings(durability="async"))
+    assert {one.host for one in check_write_rate(without_acks, facts, has_cluster=False)} == {"db1", "db2"}
     group = msgspec.structs.replace(cluster, engine=Engine.GROUP)
     assert check_write_rate(group, facts, has_cluster=False) == []
