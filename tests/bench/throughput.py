@@ -66,9 +66,10 @@ class Contender:
             os.kill(pid, signal.SIGCONT)
         for name in self._system.names:
             self._system.sandbox.thaw(name, Target.HOST)
-        wait_until(self._is_ready, what="the cluster to work again", timeout=GIVE_UP_SECONDS, pause_max=0.1)
-        sysbench.run(self._endpoint, workload, clients=8, seconds=1, transactions=WARM_UP_TRANSACTIONS)
-        self._catch_up()
+        try:
+            self._warm_up(workload)
+        except RuntimeError:  # the lease has run out meanwhile, and the watchdog's fence may come late
+            self._warm_up(workload)
         yield
         assert self._system.pids(Unit.MYSQLD) == self._mysqlds, "a mysqld has restarted"
         assert self._settings() == self.settings, "a setting has changed"
@@ -98,6 +99,11 @@ class Contender:
     def _freeze(self) -> None:
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda name: self._system.sandbox.freeze(name, Target.HOST), self._system.names))
+
+    def _warm_up(self, workload: str) -> None:
+        wait_until(self._is_ready, what="the cluster to work again", timeout=GIVE_UP_SECONDS, pause_max=0.1)
+        sysbench.run(self._endpoint, workload, clients=8, seconds=1, transactions=WARM_UP_TRANSACTIONS)
+        self._catch_up()
 
     def _is_ready(self) -> bool:
         if stage := self._system.stage:

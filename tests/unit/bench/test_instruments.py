@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -12,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from tests.bench import aged, footprint, sysbench
-from tests.bench.choices import in_turn
+from tests.bench import aged, footprint, names, outages, parts, sysbench
+from tests.bench.choices import Choices, in_turn
+from tests.bench.results import Run
 from tests.bench.slow_disk import slow_disk
 
 SYNCS = """import os, sys, time
@@ -60,6 +62,21 @@ def test_the_report_of_sysbench_is_read() -> None:
 
 def test_each_system_is_the_first_in_turn() -> None:
     assert ["".join(in_turn("abc", number)) for number in range(4)] == ["abc", "bca", "cab", "abc"]
+
+
+def test_bare_sql_gets_a_cluster_for_each_fault_and_a_failure_stops_nobody_else(monkeypatch) -> None:
+    def killed(system: str, choices: Choices) -> dict[str, list[float]]:
+        assert system != names.FROM_DISK
+        return {"killed": [0.1]}
+
+    monkeypatch.setattr(outages, "killed", killed)
+    monkeypatch.setitem(parts.PARTS, "modes", parts.PARTS["modes"]._replace(steps=(killed,)))
+    monkeypatch.setattr(parts, "START", {name: lambda name=name: contextlib.nullcontext(name) for name in names.ALL})
+    failed: set[str] = set()
+    chosen = (names.RAFTCTL, names.SCRIPT, names.FROM_DISK)
+    found = parts.measure({"modes": Run("", "")}, chosen, Choices(rounds=2, faults=2), failed)
+    assert [system for _, system, _ in found] == [names.RAFTCTL, *[names.SCRIPT] * 4, names.RAFTCTL]
+    assert failed == {"modes"}
 
 
 def test_the_processor_time_of_a_process_is_read() -> None:
