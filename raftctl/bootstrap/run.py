@@ -46,6 +46,7 @@ from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoint
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
@@ -125,6 +126,7 @@ def _examine_plan(
         return [failure(cluster.name, "primary", str(error), error.hint)]
     return [
         passed(cluster.name, "primary", f"{first.name}: {first.why}"),
+        *(passed(name, "data", _kept(gtids)) for name, gtids in first.harmless.items()),
         *plan_adoption(cluster, facts, secrets, first)[1],
     ]
 
@@ -153,6 +155,20 @@ class _Bootstrap:
         if self._is_blocked:
             return self._report
         state = self._existing(facts)
+        first, servers = self._plan_servers(facts, state)
+        members = with_uids(self._cluster.members(), self._known)
+        plans = self._plan_hosts(facts, members, servers)
+        self._note_plans(plans, facts, first, servers)
+        if self._report.dry_run:
+            self._report.primary = first.name if first else state.primary or "" if state else ""
+        else:
+            self._carry_out(plans, facts, members, first)
+        return self._report
+
+    def _plan_servers(
+        self, facts: Mapping[str, HostFacts], state: ClusterState | None
+    ) -> tuple[FirstPrimary | None, dict[str, ServerPlan]]:
+        """Return the first primary, None if the cluster exists, and the plan for each mysqld."""
         secrets, first = self._credentials.secrets, None
         if state is None:
             require_odd_number(self._cluster)
@@ -169,12 +185,16 @@ class _Bootstrap:
         if failures(findings):
             raise PreflightError(findings)
         self._report.warnings += [finding for finding in findings if finding.severity is Severity.WARN]
-        members = with_uids(self._cluster.members(), self._known)
-        new = [found for found in facts.values() if found.is_new]
-        for found in new:
-            found.controller_active = False  # `remove_old_controller` first stops any controller that still runs
-            self._note([f"{found.name}: log of its former cluster deleted"] if found.has_log else [])
-        plans = [
+        return first, servers
+
+    def _plan_hosts(
+        self, facts: Mapping[str, HostFacts], members: Mapping[str, Member], servers: Mapping[str, ServerPlan]
+    ) -> list[HostPlan]:
+        for found in facts.values():
+            if found.is_new:
+                found.controller_active = False  # `remove_old_controller` first stops any controller that still runs
+                self._note([f"{found.name}: log of its former cluster deleted"] if found.has_log else [])
+        return [
             plan_host(
                 self._cluster,
                 host,
@@ -187,29 +207,43 @@ class _Bootstrap:
             )
             for host in self._cluster.hosts
         ]
+
+    def _note_plans(
+        self,
+        plans: list[HostPlan],
+        facts: Mapping[str, HostFacts],
+        first: FirstPrimary | None,
+        servers: Mapping[str, ServerPlan],
+    ) -> None:
         if self._new_files:
             self._note([f"credentials written to {self._cluster.credentials}: {', '.join(self._new_files)}"])
         for plan in sorted(plans, key=lambda plan: first is not None and plan.host.name == first.name):
             self._note(plan.changes)
         if first is not None:
             self._note_first(first, servers[first.name] if is_in_use(facts, first) else None)
-        if self._report.dry_run:
-            self._report.primary = first.name if first else state.primary or "" if state else ""
-            return self._report
+
+    def _carry_out(
+        self,
+        plans: list[HostPlan],
+        facts: Mapping[str, HostFacts],
+        members: Mapping[str, Member],
+        first: FirstPrimary | None,
+    ) -> None:
+        new = [found.name for found in facts.values() if found.is_new]
         if self._new_files:
             self._progress(f"writing credentials to {self._cluster.credentials}")
             own_files.save(self._cluster.credentials, self._new_files)
         adoption = None
         if first is None:
-            self._update(plans, members, new=[found.name for found in new])
+            self._update(plans, members, new=new)
         else:
             adoption = Adoption(
                 self._cluster,
                 plans,
                 first,
-                new=[found.name for found in new],
+                new=new,
                 in_use=is_in_use(facts, first),
-                secrets=secrets,
+                secrets=self._credentials.secrets,
                 admin_password=self._admin_password,
                 progress=self._progress,
                 by=self._by,
@@ -223,7 +257,6 @@ class _Bootstrap:
             if adoption is not None:
                 adoption.require_writes()
             raise
-        return self._report
 
     def _healthy(self, members: Mapping[str, Member]) -> ClusterStatus:
         api = api_of(self._cluster)
@@ -354,6 +387,7 @@ class _Bootstrap:
         """`in_use`: the plan for the first primary, if applications may depend on it."""
         self._note(f"{name}: GTIDs from its installation deleted" for name in first.resets)
         self._note(f"{name}: data replaced by a copy of {first.name}'s" for name in first.seeds)
+        self._note(f"{name}: {_kept(gtids)}" for name, gtids in first.harmless.items())
         if in_use is not None and in_use.restart:
             reasons = "; ".join(f"{one}, so that {one.why}" for one in in_use.changes if one.when is When.RESTART)
             self._note([f"{first.name}: its restart disconnects the applications, but cannot wait: {reasons}"])
@@ -368,9 +402,15 @@ class _Bootstrap:
             settings = self._cluster.settings
             meaning = durability.describe(settings, data_names(self._cluster.hosts))
             self._note([f"{meaning} (durability_policy: {settings.durability_policy})"])
+            if durability.required_acks(settings, data_names(self._cluster.hosts)):
+                self._note([f"{durability.describe_storage(settings)} (acknowledge_from: {settings.acknowledge_from})"])
 
     def _note(self, lines: Iterable[str]) -> None:
         self._report.changed += lines
+
+
+def _kept(harmless: GTIDSet) -> str:
+    return f"errant transactions that changed no data need no rebuild: {harmless}"
 
 
 def _restart_pending(facts: MemberFacts) -> str:

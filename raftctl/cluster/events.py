@@ -48,6 +48,7 @@ class Event(enum.StrEnum):
     CHANGE_ACKS = "change-acks", Severity.INFO
     FORCE_MEMBERS = "force-members", Severity.CRITICAL
     CHANGE_SETTINGS = "change-settings", Severity.INFO
+    CHANGE_TIMERS = "change-timers", Severity.INFO
     ADD_MEMBER = "add-member", Severity.INFO
     COMPLETE_JOIN = "complete-join", Severity.INFO
     BEGIN_REMOVAL = "begin-removal", Severity.INFO
@@ -63,7 +64,6 @@ class Event(enum.StrEnum):
     RAISE_VERSION = "raise-version", Severity.INFO
 
     # What members report with the command `Record`
-    CHANGE_TIMERS = "change-timers", Severity.INFO  # by the leader only: see `cluster/timers.py`
     OPENED = "opened", Severity.INFO, "accepts writes"
     FIRST_WRITE = "first-write", Severity.INFO, "has acknowledged its first write"
     REJOINED = "rejoined", Severity.INFO
@@ -94,6 +94,8 @@ class Event(enum.StrEnum):
     UNFIT = "unfit", Severity.WARNING
     FIT_AGAIN = "fit-again", Severity.INFO, "may acknowledge writes and be promoted again"
     TABLES_EMPTIED = "tables-emptied", Severity.CRITICAL
+    RELAY_LOG_DISCARDED = "relay-log-discarded", Severity.INFO
+    CAUGHT_UP = "caught-up", Severity.INFO
     DELAY_REMOVED = "delay-removed", Severity.WARNING
     CHANNEL_STOPPED = "channel-stopped", Severity.WARNING
     APPLIER_STOPPED = "applier-stopped", Severity.WARNING

@@ -74,6 +74,11 @@ class ServerCertificate(msgspec.Struct, frozen=True):
     authority: bytes = b""
 
 
+FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
+TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
+SETTING_VERSIONS = {"acknowledge_from": 3}  # the cluster version that any value but the default needs
+
+
 class Settings(msgspec.Struct, frozen=True):
     """The cluster's settings for durability, failover and timing. Times are in seconds."""
 
@@ -92,6 +97,13 @@ class Settings(msgspec.Struct, frozen=True):
     group_unreachable_majority_timeout: int = 0
     group_exit_state_action: str = "READ_ONLY"
     group_consistency: str = "BEFORE_ON_PRIMARY_FAILOVER"
+
+    @property
+    def needs_version(self) -> int:
+        """The lowest cluster version that can hold these settings (`raftctl.cluster.versions`)."""
+        usual = Settings()
+        needed = (number for name, number in SETTING_VERSIONS.items() if getattr(self, name) != getattr(usual, name))
+        return max(needed, default=FIRST_CLUSTER_VERSION)
 
     @property
     def lease_ttl(self) -> float:
@@ -119,6 +131,25 @@ class Settings(msgspec.Struct, frozen=True):
         return min(1.25, max(0.15, self.election_timeout / 2))
 
 
+class Timers(msgspec.Struct, frozen=True, kw_only=True):
+    """The last change of the Raft timers (`raftctl.cluster.timers`). Times are in seconds.
+
+    `serial`: grows with each step of a change.
+    `election_timeout`, `heartbeat_interval`: what the operator has asked for. `Settings` has those that hold now.
+    `pace`: the election timeout by which members send now.
+    `lease_timeout`: the longest election timeout under which a lease that may still run was granted."""
+
+    serial: int
+    election_timeout: float
+    heartbeat_interval: float
+    pace: float
+    lease_timeout: float
+
+    @property
+    def wanted(self) -> tuple[float, float]:
+        return self.election_timeout, self.heartbeat_interval
+
+
 class Pause(msgspec.Struct, frozen=True):
     reason: str
     by: str
@@ -144,7 +175,6 @@ class HistoryEntry(msgspec.Struct, frozen=True):
 
 
 HISTORY_LIMIT = 1000
-FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
 
 
 class ClusterState(msgspec.Struct, frozen=True):
@@ -184,6 +214,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     settings: Settings = Settings()
     settings_number: int = 0  # counts changes of the settings
     settings_before: Settings | None = None  # the previous settings, for `raftctl config undo`
+    timers: Timers | None = None  # None until the Raft timers are changed
     paused: Pause | None = None
     history: tuple[HistoryEntry, ...] = ()
     cluster_version: int = FIRST_CLUSTER_VERSION  # see `raftctl.cluster.versions`

@@ -9,6 +9,8 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.readers import reader_text
+
 SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
 
 
@@ -56,6 +58,7 @@ class IssueCode(enum.StrEnum):
     NOT_ACKNOWLEDGING = "not-acknowledging"
     ERRANT_TRANSACTIONS = "errant-transactions"
     UNFIT = "unfit"
+    ACKNOWLEDGEMENTS_FORGOTTEN = "acknowledgements-forgotten"
     ROWS_MISSING = "rows-missing"
     WRITES_UNPROTECTED = "writes-unprotected"
     ACTION_FAILING = "action-failing"
@@ -212,6 +215,7 @@ class Durability(msgspec.Struct, frozen=True):
     policy: str | None = None
     required_acks: int | None = None
     sync_set: tuple[str, ...] | None = None
+    acknowledge_from: str | None = None  # None with the engine `group`, which has no such setting
 
 
 class PauseInfo(msgspec.Struct, frozen=True):
@@ -242,8 +246,7 @@ class Outsider(msgspec.Struct, frozen=True):
     acknowledges: bool
 
     def __str__(self) -> str:
-        server = f" (server_id {self.server_id})" if self.server_id is not None else ""
-        return f"{self.user}@{self.address}{server}"
+        return reader_text(self.user, self.address, self.server_id)
 
 
 class ClusterStatus(msgspec.Struct, frozen=True):
@@ -269,7 +272,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     pause: PauseInfo | None = None
     failures_tolerated: int = 0
     at_risk: AtRisk = AtRisk()
-    cluster_version: int | None = None  # rises once all members run a raftctl that knows a higher one
+    cluster_version: int | None = None  # rises when a setting needs it; an older raftctl cannot run the cluster then
     outsiders: tuple[Outsider, ...] = ()
     failover_automatic: bool | None = None  # the setting `failover.automatic`
     group_mode: str | None = None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import logging
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,8 +17,10 @@ from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, authority_name
+from raftctl.controller.mysqld.unsynced import UnsyncedRelayLog
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import MySQLError
+from raftctl.hosts.boot import boot_id
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
@@ -61,6 +63,14 @@ CLONE_SECONDS: Final = 24 * 3600.0
 _SOURCE_LOGIN: Final = "source-login"
 _ACCOUNTS_MADE: Final = "accounts-made"
 _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group, one file has the CAs of all members
+# These end sessions or statements that are in the way, and return their users.
+_FREEING: Final[Mapping[type[do.Action], Callable[..., Iterable[str]]]] = {
+    do.FreeGTIDs: blockers.free_gtids,
+    do.FreeApplier: blockers.free_applier,
+    do.FreeAccounts: blockers.free_accounts,
+    do.FreeWriters: blockers.free_writers,
+    do.EndQueries: blockers.end_queries,
+}
 
 
 class ActionExecutor:
@@ -86,6 +96,7 @@ class ActionExecutor:
         self._conn: Connection | None = None
         self._group = GroupActions(context, authorities)
         self.group_record = self._group.record
+        self.unsynced = UnsyncedRelayLog(context.directory, boot=boot_id())
         self._login = Remembered(context.directory / _SOURCE_LOGIN)
         self._limits = Remembered(context.directory / "limits-lifted")
         self._accounts = Remembered(context.directory / _ACCOUNTS_MADE)
@@ -95,30 +106,25 @@ class ActionExecutor:
         """Run `action` and verify its effect. Raises MySQLError, HostError.
 
         Do not pass AskPrimary or Fence. For LeaveGroup, pass the cluster's `epoch` from the time of planning."""
-        if isinstance(action, do.FlushPendingAcks):
-            self._flush_pending_acks()
-            return None
-        if isinstance(action, do.CommitEmpty):
-            self._commit_empty(action)
-            return None
-        if isinstance(action, do.LeaveGroup) and action.kill:  # before _open(): mysqld may not accept connections
-            self._kill(epoch)
-            return None
-        conn, seconds = self._open(), STATEMENT_SECONDS
         match action:
-            case do.KeepSettings(_, changed, persisted):
-                kept_settings.restore(conn, changed, persisted, timeout=seconds)
+            case do.FlushPendingAcks():
+                self._flush_pending_acks()
+            case do.CommitEmpty():
+                self._commit_empty(action)
+            case do.LeaveGroup(kill=True):  # without _open(): mysqld may not accept connections
+                self._kill(epoch)
+            case _ if type(action) in _FREEING:
+                return tuple(_FREEING[type(action)](self._open(), timeout=STATEMENT_SECONDS))
+            case _:
+                with self.unsynced.noticing_errors():
+                    return self._as_replica(self._open(), action)
+        return None
+
+    def _as_replica(self, conn: Connection, action: do.Action) -> Answer:
+        seconds = STATEMENT_SECONDS
+        match action:
             case do.StopReceiver():
                 replication.stop_receiver(conn, spare=self._spare(), timeout=seconds)
-            case do.StopWriting():
-                # An abandoned session of this controller may still have sent a statement that enables writes.
-                end_own_sessions(conn, spare=self._spare(), timeout=seconds)
-                fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS)
-            case do.FreeGTIDs():
-                return tuple(blockers.free_gtids(conn, timeout=seconds))
-            case do.SourceOff():
-                blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
-                semisync.source_off_if_idle(conn, timeout=seconds)
             case do.StartReceiver():
                 replication.start_receiver(conn, timeout=seconds)
             case do.StartApplier():
@@ -126,18 +132,15 @@ class ActionExecutor:
             case do.WaitApplied():
                 left = replication.unapplied(conn)
                 return None if replication.wait_applied(conn, left, timeout=APPLY_SLICE_SECONDS) else left
-            case do.FreeApplier():
-                return tuple(blockers.free_applier(conn, timeout=seconds))
-            case do.FreeAccounts():
-                return tuple(blockers.free_accounts(conn, timeout=seconds))
-            case do.FreeWriters():
-                return tuple(blockers.free_writers(conn, timeout=seconds))
-            case do.EndQueries():
-                return tuple(blockers.end_queries(conn, timeout=seconds))
             case do.ForgetSource():
                 replication.forget_source(conn, timeout=seconds)
             case do.DiscardRelayLog():
+                self._login.forget()  # RESET REPLICA also resets the heartbeat period: a PointTo must follow
                 replication.discard_relay_log(conn, timeout=seconds)
+            case do.SyncRelayLog(each_event):
+                (self.unsynced.end if each_event else self.unsynced.begin)(conn, timeout=seconds)
+            case do.CaughtUp():
+                self.unsynced.caught_up()
             case do.ClearDelay():
                 replication.clear_delay(conn, timeout=seconds)
             case do.PointTo(primary, keeps_relay_log):
@@ -149,6 +152,20 @@ class ActionExecutor:
                 self._rebuild(conn, self._source(action.donor))
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
+            case _:
+                return self._as_source(conn, action)
+        return None
+
+    def _as_source(self, conn: Connection, action: do.Action) -> Answer:
+        seconds = STATEMENT_SECONDS
+        match action:
+            case do.StopWriting():
+                # An abandoned session of this controller may still have sent a statement that enables writes.
+                end_own_sessions(conn, spare=self._spare(), timeout=seconds)
+                fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS)
+            case do.SourceOff():
+                blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
+                semisync.source_off_if_idle(conn, timeout=seconds)
             case do.BecomeSource(0):
                 semisync.stop_waiting(conn, timeout=seconds)
             case do.BecomeSource(acks):
@@ -158,6 +175,17 @@ class ActionExecutor:
             case do.DisconnectReaders(sessions):
                 for session in sessions:
                     kill(conn, session)
+            case do.EnableWrites(acks):
+                self._profile.enable_writes(conn, acks, seconds)
+            case _:
+                return self._in_any_role(conn, action)
+        return None
+
+    def _in_any_role(self, conn: Connection, action: do.Action) -> Answer:
+        seconds = STATEMENT_SECONDS
+        match action:
+            case do.KeepSettings(_, changed, persisted):
+                kept_settings.restore(conn, changed, persisted, timeout=seconds)
             case do.LockAccounts(members):
                 accounts.lock_exactly(conn, members, known=self._context.members().keys(), timeout=seconds)
                 if accounts.restricts_sessions(conn):  # a new primary cannot wait for the next CheckAccounts
@@ -173,8 +201,6 @@ class ActionExecutor:
                 return tuple(accounts.missing_accounts(conn, users, timeout=ACCOUNTS_SECONDS))
             case do.DisableOfflineMode():
                 fencing.set_online(conn)
-            case do.EnableWrites(acks):
-                self._profile.enable_writes(conn, acks, seconds)
             case do.GroupAction():
                 ended = self._group.carry_out(conn, action)
                 if isinstance(action, (do.FoundGroup, do.JoinGroup, do.UseGroupAccount)):

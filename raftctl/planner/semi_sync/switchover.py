@@ -15,15 +15,18 @@ from raftctl.cluster.commands import (
 )
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.harmless import dispensable
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
+from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 
-PREPARE_SECONDS = 2.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
+PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
+PREPARE_FAILING_SECONDS = 2.0  # the same for a replica that is lost, or reports an error
 SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if writes have been stopped for this long
 
 
@@ -128,7 +131,7 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
     if said := report.damage:
         return Refusal(Reason.DAMAGED_DATA, f"InnoDB of {member} reports damaged data: {said}", member)
-    return _not_following(report)
+    return next(iter(why_forgotten(state, (report,))), None) or _not_following(report)
 
 
 def _not_following(report: MemberReport) -> Refusal | None:
@@ -149,17 +152,22 @@ def prepare_switchover(state: ClusterState, view: ClusterView) -> StopWrites | A
     """Decide whether a switchover stops writes now, waits, or aborts.
 
     Some replicas (`state.early`) change their source to the future primary before writes stop.
-    Wait up to PREPARE_SECONDS for these replicas. Abort if the future primary is unsuitable."""
+    Wait for these replicas: writes go on now, but would wait for them afterwards. Abort if the target is unsuitable."""
     assert state.phase is Phase.PREPARING
     if refusal := unfit(state, view, state.target):
         return AbortSwitchover(based_on=state.version, why=refusal.text)
     late = [m for m in state.early if not _receives_from_target(state, view, m)]
-    if late and view.waited_seconds < PREPARE_SECONDS:
+    if any(view.waited_seconds < _patience(view.up(state, m)) for m in late):
         return [Refusal(Reason.NOT_REPLICATING, f"{m} does not replicate from {state.target} yet", m) for m in late]
     why = (
         f"{', '.join(late)} did not follow {state.target} in time" if late else f"{state.target} is ready to take over"
     )
     return StopWrites(based_on=state.version, why=why)
+
+
+def _patience(report: MemberReport | None) -> float:
+    channel = report.observation.channel if report and report.observation else None
+    return PREPARE_SECONDS if channel is not None and not channel.receiver_error_code else PREPARE_FAILING_SECONDS
 
 
 def _receives_from_target(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -192,14 +200,14 @@ def advance_switchover(
     final = view.report(state, previous)
     if final is None or final.fenced_epoch != state.epoch:
         return _wait(state, view, Refusal(Reason.NOT_FENCED, f"{previous} is still finishing its writes", previous))
-    if report is None or not final.holds <= report.on_disk:
+    if report is None or not final.holds <= _durable(report):
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)
         )
     return Promote(
         based_on=state.version,
         target=target,
-        certificate=report.on_disk - dispensable(state, (final, report)),
+        certificate=_durable(report) - dispensable(state, (final, report)),
         sync_set=state.sync_set,
         required_acks=wanted_acks(state, state.sync_set),
         locked=state.locked,
@@ -207,6 +215,11 @@ def advance_switchover(
         reporters=(previous, target),
         why=f"{previous} is read-only and {target} has all its transactions",
     )
+
+
+def _durable(report: MemberReport) -> GTIDSet:
+    """Return what the member keeps if it loses power (rule R13)."""
+    return report.observation.gtid_executed if report.unsynced and report.observation else report.on_disk
 
 
 def _wait(state: ClusterState, view: ClusterView, refusal: Refusal) -> AbortSwitchover | list[Refusal]:

@@ -1,0 +1,106 @@
+"""Rule R13: a replica that acknowledges from memory forgets when its host loses power.
+
+Its relay log may then lack acknowledged writes, or be torn. So its word does not count in a failover, until it has
+discarded that relay log and received from a primary all that the primary had."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.actions import (
+    Action,
+    AskPrimary,
+    CaughtUp,
+    DiscardRelayLog,
+    StartApplier,
+    StopReceiver,
+    SyncRelayLog,
+    WaitApplied,
+)
+from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync.housekeeping import free_applier
+
+SWITCHOVER_SECONDS = 0.4  # a target that takes longer to apply what it received syncs it instead
+FAILOVER_SECONDS = 1.0  # most failovers are over by then, and none of them waits for a sync that is not needed
+
+# --- the leader ---------------------------------------------------------------------------------------
+
+
+def has_forgotten(state: ClusterState, report: MemberReport) -> bool:
+    """Whether a failover must not rely on this member.
+
+    A primary has synced its relay log before its promotion. With `durability: async`, nothing was acknowledged."""
+    return report.forgot and not state.is_async and report.member != (state.primary or state.previous_primary)
+
+
+def why_forgotten(state: ClusterState, reports: Iterable[MemberReport]) -> list[Refusal]:
+    """Return a refusal for each of these members that has forgotten."""
+    names = [report.member for report in reports if has_forgotten(state, report)]
+    text = "lost power, and may have lost the writes that it acknowledged in the second before"
+    return [Refusal(Reason.MISSING_TRANSACTIONS, f"{name} {text}", name) for name in names]
+
+
+# --- the replica --------------------------------------------------------------------------------------
+
+
+def keep_syncing(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Return the action that makes a replica that acknowledges follow `acknowledge_from`."""
+    if state.settings.acknowledge_from == "memory":
+        return (SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
+    return sync_for_good(context) if seen.relay_log_synced else (SyncRelayLog(each_event=True),)
+
+
+def sync_for_good(context: LocalContext) -> tuple[Action, ...]:
+    """Return the action after which a loss of power takes nothing from this member."""
+    return (SyncRelayLog(each_event=True),) if context.unsynced and not context.forgot else ()
+
+
+def secure_for_change(
+    state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext
+) -> tuple[Action, ...]:
+    """Return what keeps a replica's word valid if it loses power during a change of primary."""
+    if state.phase is Phase.FAILOVER:
+        return sync_for_good(context) if context.epoch_seconds >= FAILOVER_SECONDS else ()
+    if me != state.target or not context.unsynced or seen.gtid_received <= seen.gtid_executed:
+        return ()
+    return sync_for_good(context) if context.epoch_seconds >= SWITCHOVER_SECONDS else (WaitApplied(),)
+
+
+def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Plan to discard a relay log that may be torn. Return None if that is done.
+
+    It may have the last copy of a write. So the member first applies what is readable, and what is left stays until a
+    primary says that it has all of it."""
+    if context.proofs.relay_log_replaced:
+        return None
+    channel, note = seen.channel, "replaces its relay log, because its host lost power"
+    if channel is not None and channel.receiver is not ReceiverState.OFF:
+        return LocalPlan((StopReceiver(),), note=note)
+    has_work = not seen.gtid_received <= seen.gtid_executed and not seen.by_hand.delay_seconds
+    if has_work and channel is not None and not (channel.applier_error_code or context.proofs.start_failed):
+        start = () if channel.applier_running else (StartApplier(),)
+        return LocalPlan(
+            (*start, *free_applier(context), WaitApplied()), note=f"applies received transactions, and {note}"
+        )
+    held = context.proofs.primary_executed
+    if held is None or context.proofs.receiver_epoch == state.epoch:
+        return LocalPlan((AskPrimary(state.primary),), note=note)
+    if me in state.sync_set and not seen.gtid_received - seen.gtid_executed <= held:
+        why = f"{me} has transactions that {state.primary} lost"
+        return LocalPlan(note=why, needs_rebuild=why)
+    return LocalPlan((DiscardRelayLog(),), note=note)
+
+
+def catch_up(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+    """Return the action that ends the forgetting, as soon as this member has all that it may have acknowledged."""
+    if not (context.forgot and context.proofs.relay_log_replaced):
+        return ()
+    held = context.proofs.primary_executed
+    if held is not None and held | state.required_gtids <= seen.holds:
+        return (CaughtUp(),)
+    # Ask again now and then: the answer may name a commit that the primary has lost in a crash, unacknowledged.
+    return (AskPrimary(state.primary),) if held is None or context.accounts_due else ()
