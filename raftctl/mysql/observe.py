@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from raftctl.cluster.gtid import GTIDSet
@@ -23,48 +23,57 @@ from raftctl.mysql.gtid_owners import owned_by
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.readers import DUMP_THREADS, dump_thread
 
+PURGED_SECONDS: Final = 0.4  # less than the pause between two probes while nothing changes
+_LONG_GTIDS: Final = 4000  # characters: about 100 UUIDs
+
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). While a group changes its primary,
 # MySQL refuses or delays all other queries.
 # The order of the queries matters: gtid_owned first, gtid_executed last. A transaction leaves gtid_owned only after it
 # has entered gtid_executed. So everything that was in the binary log at the first query is in one of the two sets.
+# MySQL sums global_status over all sessions each time that it is named, so only the second query names it.
 _CHANNEL = """
 SELECT JSON_OBJECT(
          'gtid_owned', @@GLOBAL.gtid_owned,
          'idle_owners', IF(@@GLOBAL.gtid_owned = '', NULL, (
            SELECT GROUP_CONCAT(ID) FROM performance_schema.processlist
            WHERE COMMAND = 'Sleep' AND USER <> 'system user' AND LOCATE(CONCAT('#', ID), @@GLOBAL.gtid_owned))),
-         'now_s', UNIX_TIMESTAMP(NOW(6)),
-         'uptime_s', one_row.VARIABLE_VALUE,
-         'source_host', source.HOST,
-         'source_port', source.PORT,
-         'source_user', source.USER,
-         'source_uuid', receiver.SOURCE_UUID,
-         'receiver_state', receiver.SERVICE_STATE,
-         'receiver_error_code', receiver.LAST_ERROR_NUMBER,
-         'receiver_error', receiver.LAST_ERROR_MESSAGE,
-         'gtid_received', receiver.RECEIVED_TRANSACTION_SET,
-         'queued_s', UNIX_TIMESTAMP(receiver.LAST_QUEUED_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP),
-         'heard_s', UNIX_TIMESTAMP(GREATEST(receiver.LAST_HEARTBEAT_TIMESTAMP,
-                                            receiver.LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP)),
-         'applier_state', applier.SERVICE_STATE,
-         'coordinator_error_code', coordinator.LAST_ERROR_NUMBER,
-         'coordinator_error', coordinator.LAST_ERROR_MESSAGE,
-         'processing_s', IF(coordinator.PROCESSING_TRANSACTION = '', NULL,
-                            UNIX_TIMESTAMP(coordinator.PROCESSING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP)),
-         'worker_error_code', worker.LAST_ERROR_NUMBER,
-         'worker_error', worker.LAST_ERROR_MESSAGE,
-         'applying_s', IF(worker.APPLYING_TRANSACTION = '', NULL,
-                          UNIX_TIMESTAMP(worker.APPLYING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP))
+         'channel', (
+           SELECT JSON_OBJECT(
+             'now_s', UNIX_TIMESTAMP(NOW(6)),
+             'source_host', source.HOST,
+             'source_port', source.PORT,
+             'source_user', source.USER,
+             'source_uuid', receiver.SOURCE_UUID,
+             'receiver_state', receiver.SERVICE_STATE,
+             'receiver_error_code', receiver.LAST_ERROR_NUMBER,
+             'receiver_error', receiver.LAST_ERROR_MESSAGE,
+             'gtid_received', receiver.RECEIVED_TRANSACTION_SET,
+             'queued_s', UNIX_TIMESTAMP(receiver.LAST_QUEUED_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP),
+             'heard_s', UNIX_TIMESTAMP(GREATEST(receiver.LAST_HEARTBEAT_TIMESTAMP,
+                                                receiver.LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP)),
+             'applier_state', applier.SERVICE_STATE,
+             'coordinator_error_code', coordinator.LAST_ERROR_NUMBER,
+             'coordinator_error', coordinator.LAST_ERROR_MESSAGE,
+             'processing_s', IF(coordinator.PROCESSING_TRANSACTION = '', NULL,
+                                UNIX_TIMESTAMP(coordinator.PROCESSING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP)))
+           FROM performance_schema.replication_connection_status AS receiver
+           LEFT JOIN performance_schema.replication_connection_configuration AS source ON source.CHANNEL_NAME = ''
+           LEFT JOIN performance_schema.replication_applier_status AS applier ON applier.CHANNEL_NAME = ''
+           LEFT JOIN performance_schema.replication_applier_status_by_coordinator AS coordinator
+                  ON coordinator.CHANNEL_NAME = ''
+           WHERE receiver.CHANNEL_NAME = ''),
+         'workers', (
+           SELECT JSON_ARRAYAGG(JSON_OBJECT(
+             'worker_error_code', LAST_ERROR_NUMBER,
+             'worker_error', LAST_ERROR_MESSAGE,
+             'applying_s', IF(APPLYING_TRANSACTION = '', NULL,
+                              UNIX_TIMESTAMP(APPLYING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP))))
+           FROM performance_schema.replication_applier_status_by_worker
+           WHERE CHANNEL_NAME = '' AND (APPLYING_TRANSACTION <> '' OR LAST_ERROR_NUMBER <> 0))
        ) AS found
-FROM performance_schema.global_status AS one_row
-LEFT JOIN performance_schema.replication_connection_configuration AS source ON source.CHANNEL_NAME = ''
-LEFT JOIN performance_schema.replication_connection_status AS receiver ON receiver.CHANNEL_NAME = ''
-LEFT JOIN performance_schema.replication_applier_status AS applier ON applier.CHANNEL_NAME = ''
-LEFT JOIN performance_schema.replication_applier_status_by_coordinator AS coordinator ON coordinator.CHANNEL_NAME = ''
-LEFT JOIN performance_schema.replication_applier_status_by_worker AS worker
-       ON worker.CHANNEL_NAME = '' AND (worker.APPLYING_TRANSACTION <> '' OR worker.LAST_ERROR_NUMBER <> 0)
-WHERE one_row.VARIABLE_NAME = 'Uptime'
 """
+_NO_CHANNEL: Final = {"source_host": None, "gtid_received": None}
+_NO_WORKER: Final = {"worker_error_code": None, "applying_s": None}
 
 # True while a statement like CREATE USER locks MySQL's privileges, which it does until it has committed. Reading
 # global_variables or persisted_variables would wait for that lock. For the test of DATABASE(), see Observer._connect.
@@ -77,7 +86,7 @@ DATABASE() <=> 'performance_schema' AND EXISTS (
 _STATUS = f"""
   (SELECT JSON_ARRAYAGG(JSON_OBJECT('name', VARIABLE_NAME, 'value', VARIABLE_VALUE))
    FROM performance_schema.global_status
-   WHERE VARIABLE_NAME IN ('Threads_connected', 'Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients',
+   WHERE VARIABLE_NAME IN ('Uptime', 'Threads_connected', 'Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients',
                            'Rpl_semi_sync_source_wait_sessions', 'Rpl_semi_sync_replica_status')),
   IFNULL((SELECT JSON_ARRAYAGG(JSON_OBJECT('name', IF(COMMAND = 'clone', 'clone', 'dump thread'), 'value', USER,
                                            'id', ID, 'host', HOST))
@@ -101,9 +110,10 @@ _SETTINGS = f"""
          'innodb_flush_log_at_trx_commit', @@GLOBAL.innodb_flush_log_at_trx_commit,
          'admin_address', @@GLOBAL.admin_address <> '',
          'log_replica_updates', @@GLOBAL.log_replica_updates,
-         'gtid_purged', @@GLOBAL.gtid_purged,
          'gtid_executed', @@GLOBAL.gtid_executed
 """
+
+_PURGED = "'gtid_purged', @@GLOBAL.gtid_purged,"
 
 _SEMI_SYNC = """,
          'source_enabled', @@GLOBAL.rpl_semi_sync_source_enabled,
@@ -119,34 +129,58 @@ _OWNER = re.compile(r"#[0-9]+")
 _OWNER_BEFORE_UUID = re.compile(r"#[0-9]+?(?=[0-9a-f]{8}-)", re.IGNORECASE)
 
 
-def observe(conn: Connection, *, timeout: float | None = None) -> MySQLObservation:
+def observe(conn: Connection, *, timeout: float | None = None, purged: GTIDSet | None = None) -> MySQLObservation:
     """Observe the server. `timeout` seconds apply to each of the two round trips.
 
     Without the semi-sync plugins, semi-sync is reported as off. `readers.identify` completes the field `readers`.
-    Raises MySQLError."""
+    `purged`: take this as `gtid_purged`, and do not read it. Raises MySQLError."""
     try:
-        return _observe(conn, timeout)
+        return _observe(conn, timeout, purged)
     except (LookupError, TypeError, ValueError) as error:
         # MySQL reads its tables one by one. Their rows can be inconsistent while replication is reset or mysqld stops.
         raise MySQLError(f"{conn.endpoint}: mysqld answered, but its status is inconsistent ({error})") from None
 
 
-def _observe(conn: Connection, timeout: float | None) -> MySQLObservation:
-    channel_rows = _query(conn, _CHANNEL, timeout)
+def _observe(conn: Connection, timeout: float | None, purged: GTIDSet | None) -> MySQLObservation:
+    (found,) = _query(conn, _CHANNEL, timeout)
+    channel = found | (found["channel"] or _NO_CHANNEL)
+    channel_rows = [channel | worker for worker in found["workers"] or (_NO_WORKER,)]
+    wanted = _PURGED + _SETTINGS if purged is None else _SETTINGS
     try:
-        (settings,) = _query(conn, f"SELECT JSON_OBJECT({_SETTINGS}{_SEMI_SYNC}) AS found", timeout)
+        (settings,) = _query(conn, f"SELECT JSON_OBJECT({wanted}{_SEMI_SYNC}) AS found", timeout)
     except MySQLError as error:
         if error.code != UNKNOWN_SYSTEM_VARIABLE:
             raise
-        (settings,) = _query(conn, f"SELECT JSON_OBJECT({_SETTINGS}) AS found", timeout)
-    return parse_observation(channel_rows, settings["status"], settings)
+        (settings,) = _query(conn, f"SELECT JSON_OBJECT({wanted}) AS found", timeout)
+    return parse_observation(channel_rows, settings["status"], settings, purged=purged)
+
+
+class PurgedCache:
+    """Saves reading a long `gtid_purged` again in the quick succession of probes during a change of primary.
+
+    mysqld needs milliseconds to print it, and commits wait meanwhile. Use one object for one connection."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._purged, self._until = GTIDSet(), float("-inf")
+
+    def observe(self, conn: Connection) -> MySQLObservation:
+        now = self._clock()
+        if now < self._until and (seen := observe(conn, purged=self._purged)).gtid_executed >= self._purged:
+            return seen
+        seen = observe(conn)
+        is_long = len(str(seen.gtid_purged)) >= _LONG_GTIDS
+        self._purged, self._until = seen.gtid_purged, now + PURGED_SECONDS if is_long else now
+        return seen
 
 
 def _query(conn: Connection, sql: str, timeout: float | None) -> list[Row]:
     return [json.loads(row["found"]) for row in conn.query(sql, timeout=timeout)]
 
 
-def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], settings: Row) -> MySQLObservation:
+def parse_observation(
+    channel_rows: Sequence[Row], status_rows: Sequence[Row], settings: Row, *, purged: GTIDSet | None = None
+) -> MySQLObservation:
     status = {row["name"]: row["value"] for row in status_rows}
     executed = GTIDSet.parse(settings["gtid_executed"])
     received = GTIDSet.parse(channel_rows[0]["gtid_received"] or "")
@@ -164,7 +198,7 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
         gtid_owned=parse_owned(channel_rows[0]["gtid_owned"]) - reserved,
         gtid_reserved=reserved - executed,
         gtid_executed=executed,
-        gtid_purged=GTIDSet.parse(settings["gtid_purged"]),
+        gtid_purged=GTIDSet.parse(settings["gtid_purged"]) if purged is None else purged,
         gtid_received=received,
         channel=_parse_channel(channel_rows, all_applied=received <= executed),
         semi_sync=SemiSync(
@@ -184,7 +218,7 @@ def parse_observation(channel_rows: Sequence[Row], status_rows: Sequence[Row], s
         connections_max=settings["connections_max"],
         changed_settings=changed(settings),
         persisted_settings=tuple(sorted(row["value"] for row in status_rows if row["name"] == "persisted")),
-        uptime_seconds=int(channel_rows[0]["uptime_s"]),
+        uptime_seconds=int(status["Uptime"]),
         restart_pending=tuple(name for name in ("admin_address", "log_replica_updates") if not settings.get(name, 1)),
     )
 

@@ -12,7 +12,8 @@ import pytest
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.errors import MySQLError
-from raftctl.mysql.observe import observe, parse_observation, parse_owned
+from raftctl.mysql.observe import PurgedCache, observe, parse_observation, parse_owned
+from raftctl.planner.pace import STEADY_SECONDS
 
 DB1 = "f8adc571-e672-11f1-b496-02fc00000001"
 DB2 = "f91fdc33-e672-11f1-8c3d-02fc00000001"
@@ -23,7 +24,6 @@ NOW = Decimal("1795351693.345118")
 NO_CHANNEL = {
     "gtid_owned": "",
     "now_s": NOW,
-    "uptime_s": "12",
     "source_user": None,
     "source_host": None,
     "source_port": None,
@@ -45,7 +45,6 @@ NO_CHANNEL = {
 IDLE_WORKER = {
     "gtid_owned": "",
     "now_s": NOW,
-    "uptime_s": "12",
     "source_user": "raftctl_repl_db2",
     "source_host": "127.0.0.1",
     "source_port": 53511,
@@ -70,6 +69,7 @@ STATUS = {
     "Rpl_semi_sync_source_status": "OFF",
     "Rpl_semi_sync_source_wait_sessions": "0",
     "Threads_connected": "7",
+    "Uptime": "12",
 }
 SETTINGS = {
     "server_uuid": DB2,
@@ -147,7 +147,7 @@ def test_a_server_without_the_semi_sync_plugins() -> None:
         for name, value in SETTINGS.items()
         if name not in ("source_enabled", "required_acks", "replica_enabled")
     }
-    semi_sync = parse_observation([NO_CHANNEL], [], settings).semi_sync
+    semi_sync = parse_observation([NO_CHANNEL], [{"name": "Uptime", "value": "12"}], settings).semi_sync
     assert not any((semi_sync.source_enabled, semi_sync.source_status, semi_sync.replica_enabled))
     assert (semi_sync.required_acks, semi_sync.clients, semi_sync.wait_sessions) == (0, 0, 0)
 
@@ -202,19 +202,46 @@ def test_owned_transactions_carry_their_threads(text: str, owned: str) -> None:
     assert parse_owned(text) == GTIDSet.parse(owned)
 
 
+def server(found: list[dict[str, Any]], settings: dict[str, Any]) -> mock.Mock:
+    """Return a connection that answers the two queries. It gives `gtid_purged` only if it is asked for."""
+
+    def query(sql: str, **_: Any) -> list[dict[str, str]]:
+        asked = {name: value for name, value in settings.items() if name != "gtid_purged" or name in sql}
+        return [{"found": json.dumps(row, default=float)} for row in (found if "gtid_owned" in sql else [asked])]
+
+    return mock.Mock(query=mock.Mock(side_effect=query))
+
+
+NOTHING = {"gtid_owned": "", "channel": None, "workers": None}
+
+
+@pytest.mark.parametrize(("uuids", "reads"), [(3, 5), (200, 2)])
+def test_quick_probes_read_a_long_gtid_purged_only_once(uuids: int, reads: int) -> None:
+    old = ",".join(f"{number:08x}{DB1[8:]}:1-9" for number in range(uuids))
+    settings = SETTINGS | {"status": status_rows(), "gtid_purged": old, "gtid_executed": f"{old},{DB1}:1-5"}
+    conn, times = server([NOTHING], settings), iter([0.0, 0.02, 0.04, STEADY_SECONDS, 0.52, 0.54])
+    cache = PurgedCache(lambda: next(times))
+
+    assert {cache.observe(conn).gtid_purged for _ in range(3)} == {GTIDSet.parse(old)}
+    settings["gtid_purged"] += f",{DB1}:1-2"
+    assert {cache.observe(conn).gtid_purged for _ in range(2)} == {GTIDSet.parse(settings["gtid_purged"])}
+    assert sum("gtid_purged" in call.args[0] for call in conn.query.call_args_list) == reads
+
+    settings |= {"gtid_purged": "", "gtid_executed": ""}  # RESET BINARY LOGS AND GTIDS
+    assert not cache.observe(conn).gtid_purged
+
+
 @pytest.mark.parametrize(
-    ("channel", "status"),
+    ("found", "status"),
     [
         ([], status_rows()),
-        ([NO_CHANNEL | {"source_host": "127.0.0.1", "source_port": 3306}], status_rows()),
-        ([NO_CHANNEL | {"gtid_owned": "no GTID"}], status_rows()),
-        ([NO_CHANNEL], None),
+        ([NOTHING | {"channel": NO_CHANNEL | {"source_host": "127.0.0.1", "source_port": 3306}}], status_rows()),
+        ([NOTHING | {"gtid_owned": "no GTID"}], status_rows()),
+        ([NOTHING], None),
     ],
     ids=["no row", "half a channel", "bad GTIDs", "no status"],
 )
-def test_a_strange_answer_is_an_error_of_mysqld_and_ends_no_controller(channel: list[Any], status: Any) -> None:
-    answers = (channel, [SETTINGS | {"status": status}])
-    conn = mock.Mock()
-    conn.query.side_effect = [[{"found": json.dumps(row, default=float)} for row in rows] for rows in answers]
+def test_a_strange_answer_is_an_error_of_mysqld_and_ends_no_controller(found: list[Any], status: Any) -> None:
+    conn = server(found, SETTINGS | {"status": status})
     with pytest.raises(MySQLError, match="status is inconsistent"):
         observe(conn)
