@@ -24,7 +24,7 @@ from raftctl.mysql.clone import CloneProgress, clone_progress
 from raftctl.mysql.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.files import ServerFiles, server_files
 from raftctl.mysql.group import avoid_privilege_lock, read_view
-from raftctl.mysql.observe import observe
+from raftctl.mysql.observe import PurgedCache
 from raftctl.mysql.readers import identify
 from raftctl.mysql.running_facts import with_by_hand
 from raftctl.planner.memory import ProbeResult
@@ -52,6 +52,7 @@ class Observer:
     def __post_init__(self) -> None:
         self._conn: Connection | None = None
         self._session = 0
+        self._purged = PurgedCache(self.clock)
         self._readers: tuple[Reader, ...] = ()
         self.files: ServerFiles | None = None  # the files of the mysqld that this observer last connected to
         self.clone: CloneProgress | None = None  # the progress of the last CLONE, if the last probe asked for it
@@ -113,7 +114,7 @@ class Observer:
     def _look(self, conn: Connection) -> MySQLObservation:
         # Read the group's view before read_only: a server first leaves its group, and then becomes read-only.
         group = read_view(conn) if self.with_group() else None
-        seen = observe(conn)
+        seen = self._purged.observe(conn)
         self._readers = identify(conn, seen.readers, known=self._readers)
         seen = msgspec.structs.replace(seen, group=group, readers=self._readers)
         return seen if self.with_group() else with_by_hand(conn, seen)
@@ -124,6 +125,7 @@ class Observer:
         if self.with_group():
             avoid_privilege_lock(conn)
         self._session, self._readers = self._session + 1, ()
+        self._purged = PurgedCache(self.clock)
         self.files = server_files(conn, timeout=PROBE_SECONDS) or self.files
         return conn
 
