@@ -72,7 +72,7 @@ class Reporter:
             return
         self.lease.asked(report.seq, now)
         if receivers := self._receivers(report, now):
-            body = messages.encode(messages.ReportMessage(report, self.known.newest.number))
+            body = messages.encode(messages.ReportMessage(_for_peers(report), self.known.newest.number))
             for peer in receivers:
                 self.raft.send_app(peer, body)
         self.heard(self.me, report)
@@ -120,3 +120,14 @@ class Reporter:
         # The leader may not have applied a shorter election timeout yet.
         self.lease.granted(seq=grant.seq, epoch=grant.epoch, ttl=min(grant.ttl, self.leader.settings.lease_ttl))
         self.extended(is_new)
+
+
+def _for_peers(report: MemberReport) -> MemberReport:
+    """Leave out the part of `gtid_purged` that no peer needs. On an old server it is half of the report.
+
+    With semi-sync, peers only ask which harmless transactions are purged (`planner.harmless.missing`)."""
+    mysql, seen = report.mysql, report.observation
+    if mysql is None or seen is None or seen.group is not None or not seen.gtid_purged:
+        return report
+    seen = msgspec.structs.replace(seen, gtid_purged=seen.gtid_purged & mysql.harmless)
+    return msgspec.structs.replace(report, mysql=msgspec.structs.replace(mysql, observation=seen))

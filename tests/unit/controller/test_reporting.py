@@ -8,13 +8,17 @@ from typing import Any, cast
 import msgspec
 
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.group_view import GroupView
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.known_members import KnownMembers, MemberList
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.reporting import Reporter
+from raftctl.planner import harmless
 from raftctl.planner.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
-from tests.support.planner_builders import a_replica, a_report, a_state
+from tests.support.planner_builders import a_replica, a_report, a_state, gtids
 from tests.support.waiting import until
 
 STATE = a_state()
@@ -27,12 +31,14 @@ class Others:
         self.members, self.newest = STATE.members, MemberList(1, STATE.members)
         self.leader = leader
         self.got: list[str] = []
+        self.last = b""
 
     def status(self) -> Others:
         return self
 
-    def send_app(self, peer: str, _body: bytes) -> None:
+    def send_app(self, peer: str, body: bytes) -> None:
         if peer == "db3":
+            self.last = body
             self.got.append("report")
 
     def heartbeat(self) -> None:
@@ -126,3 +132,27 @@ def test_a_report_says_whether_the_primary_is_heard() -> None:
         assert sent.hears_primary is heard
         reporter.heard("db1", PRIMARY)
         reporter.report_now()
+
+
+def as_received(report: MemberReport) -> MemberReport:
+    others = Others()
+    a_reporter(others, report)._send(1.0)
+    return messages.decode(others.last).report
+
+
+def with_purged(seen: MySQLObservation) -> MemberReport:
+    report = a_report("db1", state=STATE, seen=msgspec.structs.replace(seen, gtid_purged=gtids("A:1-90,B:1-2")))
+    return msgspec.structs.replace(report, mysql=msgspec.structs.replace(report.mysql, harmless=gtids("B:2-3")))
+
+
+def test_of_the_purged_transactions_peers_get_only_the_harmless_ones_which_they_must_commit() -> None:
+    whole = with_purged(a_replica(executed="A:1-100,B:1-3"))
+    received = as_received(whole)
+    assert received.observation.gtid_purged == gtids("B:2")
+    for report in (whole, received):
+        assert harmless.missing(STATE, "db2", REPLICA, {"db1": report}) == gtids("B:2")
+
+
+def test_in_a_mysql_group_peers_get_all_purged_transactions() -> None:
+    whole = with_purged(msgspec.structs.replace(a_replica(), group=GroupView(server_uuid="")))
+    assert as_received(whole).observation == whole.observation
