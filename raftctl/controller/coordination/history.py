@@ -34,7 +34,8 @@ NAMES_MAX: Final = 20  # of the entries that one entry stands for
 LAST_WRITE_SECONDS: Final = 1.0  # a controller that stops waits this long for the leader to take the held entries
 _NO_DETAIL: Final[Mapping[str, str | int | float | bool]] = {}
 _NUMBER: Final = re.compile(r"\b[0-9]+(-[0-9]+)?\b")  # counts, durations and GTID ranges, but not the 2 in "db2"
-_NAME: Final = re.compile(r"[^\s,;()]*(?:[@/]|[0-9]\.[0-9]+\.[0-9])[^\s,;()]*")  # accounts, files and IP addresses
+# Accounts, files and IP addresses. A match begins only where a word does: a GTID set with gaps is one very long word.
+_NAME: Final = re.compile(r"(?<![^\s,;()])[^\s,;()]*(?:[@/]|[0-9]\.[0-9]+\.[0-9])[^\s,;()]*")
 _ABOUT_REMOVED_DATA: Final = frozenset(
     {
         Event.ERRANT_SAVED,

@@ -114,3 +114,11 @@ async def test_a_controller_that_stops_sends_what_it_holds(monkeypatch: pytest.M
     with pytest.raises(asyncio.CancelledError):
         await writing
     assert ({"repeated": 12} in details) == has_leader
+
+
+def test_a_gtid_set_with_very_many_gaps_does_not_stall_the_controller() -> None:
+    """A search for names that begins anew at each character would need minutes."""
+    gaps = "3e11fa47-71ca-11e1-9e33-c80aa9429562:" + ":".join(map(str, range(1, 100_000, 2)))
+    history = History("db1", ClusterLog())
+    history.add(Event.ERRANT_TRANSACTIONS, gaps)
+    assert [record.why for record in history.waiting] == [gaps]
