@@ -24,13 +24,12 @@ def sessions_of(conn: Connection, *users: str) -> frozenset[int]:
     """Return the thread ids of all sessions of the accounts `users`, from any host.
 
     Replication threads are excluded. Before version 9, MySQL lists them under the account that started them."""
-    rows = conn.query(
-        "SELECT PROCESSLIST_ID AS id FROM performance_schema.threads WHERE FIND_IN_SET(PROCESSLIST_USER, %s)"
+    query = (  # one account at a time, so that MySQL uses an index and does not build a row for each session
+        "SELECT PROCESSLIST_ID AS id FROM performance_schema.threads WHERE PROCESSLIST_USER = %s"
         " AND PROCESSLIST_ID IS NOT NULL"
-        " AND NAME NOT LIKE 'thread/sql/replica%%' AND NAME NOT LIKE 'thread/group_rpl/%%'",
-        (",".join(users),),
+        " AND NAME NOT LIKE 'thread/sql/replica%%' AND NAME NOT LIKE 'thread/group_rpl/%%'"
     )
-    return frozenset(row["id"] for row in rows)
+    return frozenset(row["id"] for user in users for row in conn.query(query, (user,)))
 
 
 def end_sessions_of(conn: Connection, *users: str, timeout: float) -> None:
