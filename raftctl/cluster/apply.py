@@ -15,6 +15,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster import group, membership, semi_sync
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.durability import are_valid_settings
+from raftctl.cluster.history_size import history_with
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEntry, MemberRole, Pause, Phase
 from raftctl.cluster.versions import require_known
@@ -43,7 +44,7 @@ def apply(state: ClusterState, command: c.AnyCommand, index: int) -> tuple[Clust
     if isinstance(command, (c.Decision, c.InitCluster, c.ForceMembers, c.ChangeSettings)):
         held = {m: gtids for m, gtids in result.held.items() if m in result.sync_set}
         result = replace(result, version=state.version + 1, held=held)
-    result = replace(result, history=(*result.history, _entry(state, result, command, index))[-HISTORY_LIMIT:])
+    result = replace(result, history=history_with(result, _entry(state, result, command, index))[-HISTORY_LIMIT:])
     assert_invariants(result, before=state)
     return result, Outcome()
 

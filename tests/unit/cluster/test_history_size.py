@@ -1,0 +1,38 @@
+"""The history of a cluster with many server UUIDs and many promotions."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftctl.cluster.codec import pack
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_size import GTID_BYTES_MAX
+from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
+from raftctl.raftnode.raft_node import MAX_SNAPSHOT_BYTES
+from tests.support.apply_builders import FAILOVER
+from tests.support.planner_builders import a_promote, applied
+
+replace = msgspec.structs.replace
+PROMOTIONS = 45
+
+
+def promoted_often(version: int) -> tuple[ClusterState, str]:
+    old = ",".join(f"{number:08x}-71ca-11e1-9e33-c80aa9429562:1-123456" for number in range(5000))
+    gtids, state = GTIDSet.parse(old) | a_promote(FAILOVER).certificate, FAILOVER
+    for _ in range(PROMOTIONS):
+        state = replace(FAILOVER, history=state.history, cluster_version=version)
+        state = applied(state, replace(a_promote(state), certificate=gtids))
+    return state, str(gtids)
+
+
+def test_only_the_newest_promotions_keep_a_long_gtid_set_so_that_a_snapshot_stays_possible() -> None:
+    state, gtids = promoted_often(FIRST_CLUSTER_VERSION + 1)
+    kept = GTID_BYTES_MAX // len(gtids)
+    details = [(entry.detail["certificate"], entry.detail.get("certificate_omitted")) for entry in state.history]
+    assert details == [("", True)] * (PROMOTIONS - kept) + [(gtids, None)] * kept
+    assert len(pack(state)) < MAX_SNAPSHOT_BYTES / 2
+
+
+def test_a_cluster_that_release_1_0_0_can_read_keeps_them_all() -> None:
+    state, gtids = promoted_often(FIRST_CLUSTER_VERSION)
+    assert [entry.detail["certificate"] for entry in state.history] == [gtids] * PROMOTIONS
