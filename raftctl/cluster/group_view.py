@@ -52,7 +52,8 @@ class GroupView(msgspec.Struct, frozen=True):
     # The next two fields are read only on a primary that reaches all members.
     waiting_commits: int = 0  # commits that have been waiting for 2 seconds or more
     waiting_probes: int = 0  # empty test transactions (FlushPendingAcks) that have been waiting as long
-    # The server's controller adds the next three fields (`planner.group.record`).
+    # The server's controller completes the next field, and adds the other three (`planner.group.record`).
+    was_held: bool = False  # if this primary is read-only, raftctl has made it so: its group had too few members
     is_foreign: bool = False  # the server is or was in a second group, which somebody bootstrapped by hand
     foreign_gtids: GTIDSet | None = None  # the transactions of that group; None until the server has left it
     was_whole: bool = False  # since the cluster began or `force-members` ran, the group has had enough members

@@ -18,7 +18,7 @@ from raftctl.cluster.address import join_address
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import unlogged_and_writable
+from raftctl.mysql.accounts import FENCER_USER, unlogged_and_writable
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Endpoint, Row, connect
 from raftctl.mysql.errors import NotVerified
@@ -64,6 +64,7 @@ _OWN = f"""
 SELECT @@server_uuid AS server_uuid, own.VIEW_ID AS view_id, own.COUNT_TRANSACTIONS_IN_QUEUE AS certifier_queue,
        own.COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE AS applier_queue, own.COUNT_CONFLICTS_DETECTED AS conflicts,
        channel.RECEIVED_TRANSACTION_SET AS gtid_received, UNIX_TIMESTAMP(NOW(6)) AS now_s,
+       @@GLOBAL.read_only AS read_only,
        IF({ACCOUNTS_LOCKED}, NULL,
           (SELECT JSON_OBJECTAGG(SUBSTRING(VARIABLE_NAME, 19), VARIABLE_VALUE) FROM performance_schema.global_variables
            WHERE VARIABLE_NAME IN ({", ".join(f"'group_replication_{name}'" for name in SHOWN_SETTINGS)}))) AS settings,
@@ -85,6 +86,9 @@ _MEMBERS = """
 SELECT MEMBER_ID AS member_uuid, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state, MEMBER_ROLE AS role
 FROM performance_schema.replication_group_members
 """
+
+# In a group, only a member that is about to stop uses the fencer's account (`controller.mysqld_unit.last_secondary`).
+_CLOSED_BY = "SELECT SET_USER FROM performance_schema.variables_info WHERE VARIABLE_NAME = 'read_only'"
 
 # Returns no row if the server is outside a group or has begun to leave it. Every commit is briefly in the state
 # 'waiting for handler commit', so only statements that have waited 2 seconds count. A probe is the empty transaction of
@@ -138,6 +142,8 @@ def read_view(conn: Connection, *, timeout: float | None = None) -> GroupView:
         view = parse_view(conn.query(_OWN, timeout=timeout)[0], conn.query(_MEMBERS, timeout=timeout))
     if view.state is not GroupState.ONLINE:
         view = read_errors(conn, view, timeout=timeout)
+    if view.is_primary and own["read_only"] and view.settings:  # without settings, reading variables would block
+        view = msgspec.structs.replace(view, was_held=conn.scalar(_CLOSED_BY, timeout=timeout) == FENCER_USER)
     is_alone = view.has_majority and len(view.members) == 1
     if not is_alone and not (view.is_primary and view.reachable == len(view.members)):
         return view

@@ -123,6 +123,7 @@ def test_with_strict_the_primary_does_not_acknowledge_alone(stage: Stage) -> Non
     with stage.writing() as writer:
         stage.sandbox.stop(first, Target.MYSQLD)
         assert writer.wait_for(20, 30), stage.story()
+        assert stage.raftctl("pause").returncode == 0
         stage.sandbox.stop(last, Target.MYSQLD)
         assert f"writes stop on {primary}" in (stage.data_directory(last).parent / "log" / "mysqld.log").read_text()
         stage.wait(lambda s: s.durability.sync_set == (primary,) and s.health == "critical", "status to say so")
@@ -130,8 +131,11 @@ def test_with_strict_the_primary_does_not_acknowledge_alone(stage: Stage) -> Non
         with root(stage, primary) as conn, pytest.raises(ReadOnly):
             conn.execute("CREATE DATABASE alone")
         wait_until(lambda: can_read(stage, primary), what="reads to work", timeout=30)
+        stage.sandbox.stop(primary, Target.CONTROLLER)
         stage.sandbox.start(last, Target.MYSQLD)
+        stage.sandbox.start(primary, Target.CONTROLLER)
         assert writer.wait_for(20, 60), stage.story()
+        assert stage.raftctl("resume").returncode == 0
         stage.sandbox.start(first, Target.MYSQLD)
     assert (stage.healthy_primary(), mysqld_pid(stage.sandbox, primary)) == (primary, before)
     stage.verify(writer)

@@ -15,7 +15,7 @@ from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.durable_file import write_durably
 from raftctl.formats import from_stored, to_stored
 from raftctl.mysql.group_logs import ORIGINS_PER_SECOND
-from raftctl.planner.group.record import GroupRecord, annotated, observed
+from raftctl.planner.group.record import GroupRecord, annotated, observed, with_hold
 from raftctl.planner.memory import ProbeResult
 
 logger = logging.getLogger(__name__)
@@ -65,5 +65,7 @@ class GroupRecordFile:
         )
         if not may_hold_writes:
             record = msgspec.structs.replace(record, whole_in=None)
-        seen = msgspec.structs.replace(seen, group=annotated(record, state, seen.group))
+        group = annotated(record, state, seen.group)
+        record = self.change(partial(with_hold, state=state, group=group, read_only=seen.read_only))
+        seen = msgspec.structs.replace(seen, group=msgspec.structs.replace(group, was_held=record.held))
         return msgspec.structs.replace(probe, observation=seen)

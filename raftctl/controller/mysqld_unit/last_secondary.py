@@ -44,6 +44,8 @@ def stop_writes(state: ClusterState, me: str, own: Endpoint, fencer_password: Pa
         there = Endpoint(user=FENCER_USER, password=fencer_password, host=host, port=port, tls=expect(certificate))
         try:
             with connect(there, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+                if fencing.is_read_only(conn, timeout=CALL_SECONDS):
+                    continue  # a person may want that. The controller undoes only what this account has set
                 if fencing.set_super_read_only(conn, timeout=CALL_SECONDS):
                     closed.append(name)
         except MySQLError as error:

@@ -57,20 +57,18 @@ class FailingApplier:
 
 
 class HeldWrites:
-    """Knows whether a primary is read-only because its group lacks members, and not because a person wants it."""
+    """Knows whether a read-only primary only waits for enough members, and for neither MySQL nor a person."""
 
     def __init__(self) -> None:
         self.is_held = False
         self._was_open = False  # so MySQL will not make it writable by itself
-        self._closed_by_hand = False
 
     def note(self, state: ClusterState, seen: MySQLObservation, group: GroupView, *, stays_closed: bool) -> None:
         if not (group.is_primary and seen.read_only):
-            self.is_held, self._closed_by_hand, self._was_open = False, False, group.is_primary
-        elif not lacks_members(state, group):
-            self._closed_by_hand |= stays_closed and not self.is_held
-        elif not self._closed_by_hand:
-            self.is_held |= self._was_open or stays_closed
+            self.is_held, self._was_open = False, group.is_primary
+        elif group.was_held or state.is_failover_automatic:
+            # A member that stops holds the writes before it leaves. `stays_closed` gives it time for that.
+            self.is_held |= stays_closed or (self._was_open and lacks_members(state, group))
 
 
 class GroupMemory:

@@ -10,7 +10,7 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.group import members_needed
+from raftctl.cluster.group import lacks_members, members_needed
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
@@ -42,6 +42,7 @@ class GroupRecord(msgspec.Struct, frozen=True):
     entry: Entry | None = None  # until mysqld is seen in the group
     foreign: Foreign | None = None
     whole_in: str | None = None  # the `branch` in which the group last had enough members for the setting `durability`
+    held: bool = False  # see `GroupView.was_held`
 
 
 def observed(
@@ -89,6 +90,15 @@ def bootstrapped(record: GroupRecord, server_uuid: str, origin: int) -> GroupRec
         return record
     foreign = None if record.entry is Entry.BOOTSTRAP else Foreign(server_uuid, origin)
     return replace(record, newest=origin, foreign=foreign)
+
+
+def with_hold(record: GroupRecord, state: ClusterState, group: GroupView, *, read_only: bool) -> GroupRecord:
+    """Record whether it is raftctl that makes the primary read-only. `group` must be annotated.
+
+    A writable primary that lacks members counts already, because its controller may end right after holding writes."""
+    if read_only:
+        return replace(record, held=record.held or group.was_held)
+    return replace(record, held=group.is_primary and lacks_members(state, group))
 
 
 def annotated(record: GroupRecord, state: ClusterState, group: GroupView) -> GroupView:

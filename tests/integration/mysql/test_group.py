@@ -18,13 +18,14 @@ from raftctl.controller.mysqld import observer as observer_module
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.observer import Observer
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import lock_exactly, unlogged_and_writable
+from raftctl.mysql.accounts import FENCER_USER, lock_exactly, unlogged_and_writable
 from raftctl.mysql.blockers import free_applier, free_writers
 from raftctl.mysql.client import connect
 from raftctl.mysql.errors import ConnectionLost, ConnectTimeout, StatementTimeout
-from raftctl.mysql.fencing import is_read_only
+from raftctl.mysql.fencing import allow_writes, is_read_only, set_super_read_only
 from raftctl.mysql.group import configure, force_members, found, join, leave, read_view, set_primary
 from raftctl.mysql.observe import ACCOUNTS_LOCKED, observe
+from tests.integration.mysql.test_client import over_tcp
 from tests.support.group_members import (
     account,
     found_group,
@@ -66,6 +67,19 @@ def server_uuid(member: MySQLMember) -> str:
 def wait_for_lost_majority(member: MySQLMember) -> None:
     with member.admin() as admin:
         wait_until(lambda: not read_view(admin).has_majority, what=f"{member.name} to notice the lost majority")
+
+
+def test_a_primary_shows_whether_a_stopping_member_has_held_its_writes(mysqld_factory: MySQLFactory) -> None:
+    (db1,) = start_servers(mysqld_factory, "db1")
+    found_group(db1)
+    with db1.admin() as admin, db1.root() as root, over_tcp(db1, user=FENCER_USER) as fencer:
+        assert set_super_read_only(fencer, timeout=DEADLINE_S)
+        with unlogged_and_writable(admin):
+            pass
+        assert read_view(admin).was_held
+        allow_writes(admin)
+        root.execute("SET GLOBAL super_read_only = ON")
+        assert not read_view(admin).was_held
 
 
 def test_a_group_from_founding_to_leaving(mysqld_factory: MySQLFactory, writers: Writers) -> None:

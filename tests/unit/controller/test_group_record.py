@@ -6,11 +6,18 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+import pytest
+from msgspec.structs import replace
+
 from raftctl.cluster.group_view import GroupView
+from raftctl.cluster.state import ClusterState, Settings
 from raftctl.controller.mysqld.group_record import FILE, GroupRecordFile
+from raftctl.planner import actions as do
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord
 from raftctl.planner.memory import ProbeResult
+from raftctl.planner.stalls import CLOSED_SECONDS
 from tests.support.planner_builders import a_report, a_source, a_state
+from tests.unit.planner.test_group_habits import ALONE, CLOSED, PAUSED, STATE, Controller, a_group, seen_in
 
 RECORD = GroupRecord("one", 100, 200, Entry.JOIN, Foreign("uuid", 200, ""), whole_in="")
 
@@ -45,3 +52,70 @@ def test_a_file_that_is_damaged_or_cannot_be_written_stops_nothing(tmp_path: Pat
     (tmp_path / FILE).write_text("{")
     assert read(tmp_path, "one") == GroupRecord("one")
     assert read(tmp_path / "missing", "one", write=RECORD) == RECORD
+
+
+class Process:
+    """One run of db1's controller. Only its directory outlasts it."""
+
+    def __init__(self, directory: Path, state: ClusterState = STATE) -> None:
+        context = SimpleNamespace(directory=directory, cluster_id="one", me="db1", log=SimpleNamespace(state=state))
+        self.file, self._controller = GroupRecordFile(cast(Any, context)), Controller("db1", state)
+
+    def sees(self, group: GroupView, now: float, **changes: Any) -> tuple[do.Action, ...]:
+        probe = self.file.judged(ProbeResult(1, seen_in(group, **changes)), confirmed=True, may_hold_writes=True)
+        assert probe.observation
+        return self._controller.sees(probe.observation, now)
+
+
+# --- held writes ------------------------------------------------------------------------------------
+
+WHOLE, TWO = a_group("db1"), a_group("db1", ("db1", "db2"))
+OPENS = (do.EnableWrites(0),)
+BY_HAND = pytest.mark.parametrize(
+    "state", [PAUSED, replace(STATE, settings=Settings(failover_automatic=False))], ids=["paused", "off"]
+)
+
+
+def holding(directory: Path, state: ClusterState) -> Process:
+    db1 = Process(directory, state)
+    db1.sees(WHOLE, 0.0)
+    assert db1.sees(ALONE, 0.0) == (do.HoldWrites(),)
+    return db1
+
+
+@BY_HAND
+def test_writes_go_on_as_soon_as_a_member_is_back(state: ClusterState, tmp_path: Path) -> None:
+    db1 = holding(tmp_path, state)
+    assert db1.sees(ALONE, 1.0, **CLOSED, offline_mode=True) == (do.DisableOfflineMode(),)
+    assert db1.sees(ALONE, 100.0, **CLOSED) == ()
+    assert db1.sees(TWO, 101.0, **CLOSED) == OPENS
+
+
+@BY_HAND
+def test_the_next_controller_ends_the_hold(state: ClusterState, tmp_path: Path) -> None:
+    holding(tmp_path, state)
+    db1 = Process(tmp_path, state)
+    db1.sees(ALONE, 0.0, **CLOSED)
+    db1.sees(TWO, 1.0, **CLOSED)
+    assert db1.sees(TWO, CLOSED_SECONDS, **CLOSED) == OPENS
+
+
+@BY_HAND
+def test_the_hold_of_a_stopping_member_ends_although_the_group_never_got_too_small(
+    state: ClusterState, tmp_path: Path
+) -> None:
+    db1 = Process(tmp_path, state)
+    db1.sees(TWO, 0.0)
+    assert db1.sees(replace(TWO, was_held=True), 1.0, **CLOSED) == (), "the member has not left yet"
+    replaced = a_group("db1", ("db1", "db3"), was_held=True)
+    assert db1.sees(replaced, 1.0 + CLOSED_SECONDS, **CLOSED) == OPENS
+
+
+@BY_HAND
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_primary_that_a_person_has_closed_stays_closed(state: ClusterState, restarts: bool, tmp_path: Path) -> None:
+    db1 = holding(tmp_path, state)  # an earlier hold, which has ended
+    db1.sees(WHOLE, 0.0)
+    for number, group in enumerate((WHOLE, ALONE, ALONE, WHOLE, WHOLE)):
+        db1 = Process(tmp_path, state) if restarts and number == 1 else db1
+        assert db1.sees(group, number * CLOSED_SECONDS, **CLOSED) == ()

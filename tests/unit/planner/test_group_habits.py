@@ -22,7 +22,7 @@ from raftctl.planner.harmless import Findings, amend
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.refusal import Reason
-from raftctl.planner.stalls import CLOSED_SECONDS, HANGING_SECONDS
+from raftctl.planner.stalls import HANGING_SECONDS
 from tests.support.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view, gtids
 
 replace = msgspec.structs.replace
@@ -319,24 +319,10 @@ def test_a_group_that_is_too_small_accepts_no_writes(state: ClusterState, group:
     assert rules.describe(state, "db1", seen_in(group)) is (MySQLState.FENCED if holds else MySQLState.PRIMARY)
 
 
-def test_writes_go_on_as_soon_as_a_member_is_back_even_if_failover_is_paused() -> None:
-    db1 = Controller("db1", PAUSED)
-    db1.sees(seen_in(ALONE), 0.0)
-    assert db1.sees(seen_in(ALONE, **CLOSED, offline_mode=True), 1.0) == (do.DisableOfflineMode(),)
-    assert db1.sees(seen_in(ALONE, **CLOSED), 100.0) == ()
-    assert db1.sees(seen_in(a_group("db1", ("db1", "db2")), **CLOSED), 101.0) == (do.EnableWrites(0),)
-
-
 def test_writes_go_on_if_a_member_is_back_at_the_moment_in_which_they_are_held() -> None:
     db1 = Controller("db1", PAUSED)
     db1.memory.done(*db1.sees(seen_in(ALONE), 0.0), PAUSED.epoch, 0.0)
     assert db1.sees(seen_in(a_group("db1"), **CLOSED), 1.0) == (do.EnableWrites(0),)
-
-
-def test_a_primary_that_a_person_has_closed_during_a_pause_stays_closed() -> None:
-    db1, whole = Controller("db1", PAUSED), a_group("db1")
-    for number, group in enumerate((whole, whole, ALONE, ALONE, whole)):
-        assert db1.sees(seen_in(group, **CLOSED), number * CLOSED_SECONDS) == ()
 
 
 def test_the_leader_admits_members_to_a_primary_whose_writes_are_held() -> None:
