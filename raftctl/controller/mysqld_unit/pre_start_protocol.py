@@ -11,6 +11,7 @@ import msgspec
 
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.formats import to_stored
 from raftctl.mysql.admin_port import FILES
 from raftctl.mysql.files import ServerFiles
 from raftctl.planner.pre_start import Start, Wait
@@ -82,7 +83,7 @@ def known_damage(directory: Path) -> Damage | None:
 def remember(directory: Path, files: ServerFiles) -> None:
     """Save where mysqld's files are, for the next pre-start check. Raises OSError."""
     draft = directory / f".{FILES}.tmp"
-    draft.write_bytes(msgspec.json.encode(files))
+    draft.write_bytes(to_stored(files))
     draft.replace(directory / FILES)
 
 
