@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -14,13 +15,24 @@ import msgspec
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.durable_file import write_durably
 from raftctl.formats import from_stored, to_stored
+from raftctl.mysql.admin_port import FILES
 from raftctl.mysql.group_logs import ORIGINS_PER_SECOND
-from raftctl.planner.group.record import GroupRecord, annotated, observed, with_hold
+from raftctl.planner.group.record import GroupRecord, annotated, observed, with_hold, without_origins
 from raftctl.planner.memory import ProbeResult
 
 logger = logging.getLogger(__name__)
 
 FILE: Final = "group.json"
+
+
+def _was_rolled_back(directory: Path) -> bool:
+    """Whether the last controller here was of release 1.0.0, which bootstraps and joins groups without a record.
+
+    Each controller writes FILES anew when it first reaches mysqld. Only later releases name the writer there."""
+    try:
+        return b'"written_by":' not in (directory / FILES).read_bytes()
+    except OSError:
+        return False
 
 
 class GroupRecordFile:
@@ -35,6 +47,8 @@ class GroupRecordFile:
         except (OSError, msgspec.DecodeError):  # the file is missing or damaged
             stored = GroupRecord()
         self._record = stored if stored.cluster_id == context.cluster_id else GroupRecord(context.cluster_id)
+        if _was_rolled_back(context.directory):
+            self.change(without_origins)
 
     def change(self, change: Callable[[GroupRecord], GroupRecord]) -> GroupRecord:
         """Change the record and return it. If the disk is full, the change lasts until the controller ends."""

@@ -92,6 +92,11 @@ def bootstrapped(record: GroupRecord, server_uuid: str, origin: int) -> GroupRec
     return replace(record, newest=origin, foreign=foreign)
 
 
+def without_origins(record: GroupRecord) -> GroupRecord:
+    """Return the record after a time in which nobody has kept it. The next group counts as the cluster's."""
+    return replace(record, origin=0, newest=0, entry=None)
+
+
 def with_hold(record: GroupRecord, state: ClusterState, group: GroupView, *, read_only: bool) -> GroupRecord:
     """Record whether it is raftctl that makes the primary read-only. `group` must be annotated.
 

@@ -6,14 +6,18 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import ClusterState, Settings
 from raftctl.controller.mysqld.group_record import FILE, GroupRecordFile
+from raftctl.controller.mysqld_unit import pre_start_protocol
+from raftctl.mysql.admin_port import FILES
+from raftctl.mysql.files import ServerFiles
 from raftctl.planner import actions as do
-from raftctl.planner.group.record import Entry, Foreign, GroupRecord
+from raftctl.planner.group.record import Entry, Foreign, GroupRecord, bootstrapped
 from raftctl.planner.memory import ProbeResult
 from raftctl.planner.stalls import CLOSED_SECONDS
 from tests.support.planner_builders import a_report, a_source, a_state
@@ -119,3 +123,26 @@ def test_a_primary_that_a_person_has_closed_stays_closed(state: ClusterState, re
     for number, group in enumerate((WHOLE, ALONE, ALONE, WHOLE, WHOLE)):
         db1 = Process(tmp_path, state) if restarts and number == 1 else db1
         assert db1.sees(group, number * CLOSED_SECONDS, **CLOSED) == ()
+
+
+# --- a rollback -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("rolled_back", [True, False])
+@pytest.mark.parametrize("runs", [True, False], ids=["it is alone in that group", "only the error log shows it"])
+def test_a_group_that_release_1_0_has_bootstrapped_is_no_second_group(
+    rolled_back: bool, runs: bool, tmp_path: Path
+) -> None:
+    files = ServerFiles("/data", "/data/binlog.index", "/data/ibdata1", owner=0)
+    Process(tmp_path).sees(WHOLE, 0.0)
+    pre_start_protocol.remember(tmp_path, files)
+    if rolled_back:
+        (tmp_path / FILES).write_bytes(msgspec.json.encode(files))
+    Process(tmp_path)  # it ends before mysqld is in a group
+    pre_start_protocol.remember(tmp_path, files)
+
+    db1, later = Process(tmp_path), 10**18
+    if runs:
+        db1.sees(replace(ALONE, view_id=f"{later}:1"), 0.0)
+    record = db1.file.change(lambda record: bootstrapped(record, "db1", later))
+    assert (record.foreign is None, record.whole_in) == (rolled_back, STATE.branch)
