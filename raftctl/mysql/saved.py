@@ -10,7 +10,7 @@ import contextlib
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
 import msgspec
 
@@ -18,6 +18,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.durable_file import sync_directory
 from raftctl.mysql.binlog import MAGIC, BinlogError, Unreadable, binlog_files, has, open_binlog
 from raftctl.mysql.files import ServerFiles
+
+_SECOND_GROUP: Final = "second-group-"
 
 
 class Saved(msgspec.Struct, frozen=True):
@@ -48,13 +50,14 @@ def new_copy(directory: Path, name: str) -> Iterator[BinaryIO]:
     sync_directory(directory)
 
 
-def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path) -> Saved:
+def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path, *, second_group: int = 0) -> Saved:
     """Durably copy the transactions `gtids` to a new file in `directory`.
 
+    `second_group`: the origin of the second MySQL group in which the server was, if any. The file's name shows it.
     Skips transactions that are missing or incomplete in the binary logs. `Saved.gtids` lists the saved ones.
     Raises BinlogError if a log is unreadable or nothing can be saved. May raise OSError. A failure leaves no file."""
     first = next(iter(gtids.intervals()))
-    name = f"errant-{first.uuid}-{first.first}-{gtids.count()}"
+    name = f"{_prefix(second_group)}errant-{first.uuid}-{first.first}-{gtids.count()}"
     found = GTIDSet()
     with new_copy(directory, name) as out:
         for file in _files_with(files, gtids):
@@ -70,10 +73,18 @@ def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path) -> Sa
     return Saved(str(directory / name), found)
 
 
-def saved_in(directory: Path) -> GTIDSet:
-    """Return the GTIDs of all transactions saved in `directory`; skip unreadable data."""
+def _prefix(second_group: int) -> str:
+    return f"{_SECOND_GROUP}{second_group}-" if second_group else ""
+
+
+def saved_in(directory: Path, *, second_group: int = 0) -> GTIDSet:
+    """Return the GTIDs of the transactions saved in `directory` for this `second_group`; skip unreadable data.
+
+    The cluster and each second group have different transactions under the same GTIDs."""
     found = GTIDSet()
-    for path in directory.glob("[!.]*"):
+    for path in directory.glob(f"{_prefix(second_group)}[!.]*"):
+        if not second_group and path.name.startswith(_SECOND_GROUP):
+            continue
         with contextlib.suppress(BinlogError), open_binlog(path, is_copy=True) as copy:
             found |= GTIDSet(transaction.gtid for transaction in copy.transactions())
     return found

@@ -198,9 +198,6 @@ class Rebuild(Action, frozen=True):
 
     donor: str
     why: str
-    foreign: GTIDSet = (
-        GTIDSet()
-    )  # transactions to save although the donor has these GTIDs: it has other ones under them
 
 
 # --- Group Replication ------------------------------------------------------------------------------

@@ -281,9 +281,13 @@ class ActionExecutor:
         holds, view = observe(conn).holds, self._profile.read_group(conn)
         return holds if view is None else holds | view.gtid_received
 
+    def foreign(self) -> GTIDSet:
+        """Return the transactions that this mysqld got in a second MySQL group. Raises MySQLError."""
+        return self._group.foreign_gtids(self._open())
+
     def saved(self) -> GTIDSet:
         """Return the GTIDs of the transactions that have a copy in the directory `saved-transactions`."""
-        return saved_in(self._context.directory / pre_start_protocol.SAVED)
+        return saved_in(self._context.directory / pre_start_protocol.SAVED, second_group=self.group_record.second_group)
 
     def save(self, lost: GTIDSet) -> Saved:
         """Save the transactions that a rebuild will delete. Raises OSError, BinlogError."""
@@ -291,7 +295,8 @@ class ActionExecutor:
         files = pre_start_protocol.remembered(directory)
         if files is None:
             raise FileNotFoundError(f"the location of mysqld's files is not recorded in {directory}")
-        return save_transactions(files, lost, directory / pre_start_protocol.SAVED)
+        origin = self.group_record.second_group
+        return save_transactions(files, lost, directory / pre_start_protocol.SAVED, second_group=origin)
 
     def _rebuild(self, conn: Connection, donor: Source) -> None:
         """Clone `donor`. The next pre-start check gives this server a new UUID."""

@@ -15,7 +15,6 @@ from typing import Final, TypeVar
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.clone_watch import BLOCKED_SECONDS, CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
@@ -82,7 +81,7 @@ class Rebuilder:
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure = ""
         try:
-            await self._save_lost(action.donor, epoch, action.foreign)
+            await self._save_lost(action.donor, epoch)
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
             await asyncio.get_running_loop().run_in_executor(self.acting, self.executor.carry_out, action)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
@@ -98,7 +97,7 @@ class Rebuilder:
             self.clone_watch.running = False
             self.ended(failure)
 
-    async def _save_lost(self, donor: str, epoch: int, foreign: GTIDSet) -> None:
+    async def _save_lost(self, donor: str, epoch: int) -> None:
         """Before a CLONE from `donor`, save the transactions that only this member has to a file.
 
         Raises MySQLError in two cases, so that the CLONE does not start:
@@ -106,6 +105,7 @@ class Rebuilder:
         - Saving fails, and acknowledged writes could be lost. `raftctl member rebuild` accepts that loss."""
         loop, history, me = asyncio.get_running_loop(), self.context.history, self.context.me
         executed = await loop.run_in_executor(self.acting, self.executor.executed)
+        foreign = await loop.run_in_executor(self.acting, self.executor.foreign)  # the donor may have these GTIDs
         held = await self.context.held_by(donor, for_clone=True)  # ask the donor last: it continues to write
         if gone := self.context.log.state.required_gtids - held:
             raise MySQLError(f"{donor} lacks {gone.count()} transactions that the cluster must keep")

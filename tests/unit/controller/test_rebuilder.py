@@ -39,6 +39,9 @@ class Executor:
     def executed(self) -> GTIDSet:
         return gtids("A:1-100,B:1-3")
 
+    def foreign(self) -> GTIDSet:
+        return GTIDSet()
+
     def saved(self) -> GTIDSet:
         return self._saved
 
