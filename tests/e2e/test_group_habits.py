@@ -235,5 +235,7 @@ def test_a_second_group_is_fenced_and_its_member_is_rebuilt(stage: Stage, has_en
     with root(stage, member) as conn:
         assert not conn.query("SHOW DATABASES LIKE 'second_group'")
     saved = [entry.detail for entry in stage.history() if (entry.kind, entry.member) == ("errant-saved", member)][-1]
-    assert written <= GTIDSet.parse(saved["gtids"]) <= saved_in(Path(saved["saved"]).parent)
-    assert b"second_group" in Path(saved["saved"]).read_bytes()
+    file = Path(saved["saved"])
+    origin = int(file.name.removeprefix("second-group-").partition("-")[0])
+    assert written <= GTIDSet.parse(saved["gtids"]) <= saved_in(file.parent, second_group=origin)
+    assert b"second_group" in file.read_bytes()

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_record import GroupRecordFile
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles
@@ -96,18 +97,26 @@ class GroupActions:
                 group.force_members(conn, [own], timeout=FORCE_SECONDS)
         return None
 
-    def _find_foreign(self, conn: Connection) -> bool:
-        """Return whether this mysqld was in a second group, and record which transactions it got there."""
+    def foreign_gtids(self, conn: Connection) -> GTIDSet:
+        """Return the transactions that this mysqld got in a second group. Raises MySQLError.
+
+        That group may be unnoticed so far: a member that has more than the primary is rebuilt before it joins."""
+        foreign = self._find_foreign(conn) if self._context.log.state.engine is Engine.GROUP else None
+        return GTIDSet.parse(foreign.gtids or "") if foreign else GTIDSet()
+
+    def _find_foreign(self, conn: Connection) -> Foreign | None:
+        """Return the second group in which this mysqld was, if any. Record which transactions it got there."""
         own = variables.read(conn, "server_uuid")
         foreign = self.record.change(
             partial(bootstrapped, server_uuid=own, origin=group_logs.last_bootstrap(conn))
         ).foreign
         if foreign is not None and foreign.gtids is None and not group.read_view(conn).members:
-            known = replace(foreign, gtids=str(self._foreign_gtids(conn, foreign)))
+            known = replace(foreign, gtids=str(self._logged_in(conn, foreign)))
             self.record.change(lambda record: replace(record, foreign=known))
-        return foreign is not None
+            return known
+        return foreign
 
-    def _foreign_gtids(self, conn: Connection, foreign: Foreign) -> GTIDSet:
+    def _logged_in(self, conn: Connection, foreign: Foreign) -> GTIDSet:
         try:
             if files := pre_start_protocol.remembered(self._context.directory):
                 return group_logs.logged_since(files, foreign.origin)

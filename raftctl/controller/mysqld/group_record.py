@@ -50,6 +50,12 @@ class GroupRecordFile:
         if _was_rolled_back(context.directory):
             self.change(without_origins)
 
+    @property
+    def second_group(self) -> int:
+        """The origin of the second group in which mysqld is known to have been, else 0."""
+        foreign = self._record.foreign
+        return foreign.origin if foreign else 0
+
     def change(self, change: Callable[[GroupRecord], GroupRecord]) -> GroupRecord:
         """Change the record and return it. If the disk is full, the change lasts until the controller ends."""
         with self._lock:

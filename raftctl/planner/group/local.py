@@ -314,8 +314,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     """Join the group. Rebuild this member first if its data are missing or unusable."""
     primary, group = state.primary, view_of(seen)
     if group.is_foreign and not (context.incomplete or context.unverified):
-        rebuild = Rebuild(primary, SECOND_GROUP, foreign=group.foreign_gtids or GTIDSet())
-        return LocalPlan((rebuild,), note=f"is rebuilt: {SECOND_GROUP}")
+        return LocalPlan((Rebuild(primary, SECOND_GROUP),), note=f"is rebuilt: {SECOND_GROUP}")
     if context.incomplete or state.rebuilds.get(me) == seen.server_uuid:
         return LocalPlan((Rebuild(primary, "a CLONE did not finish" if context.incomplete else "requested"),))
     if context.unverified:

@@ -413,7 +413,7 @@ def test_the_member_of_a_second_group_is_fenced_leaves_and_is_rebuilt() -> None:
     assert db3.sees(seen_in(second, **CLOSED), 1.0) == (do.LeaveGroup(),)
     (rebuild,) = db3.sees(outside(is_foreign=True, foreign_gtids=gtids("A:100")), 2.0)
     assert isinstance(rebuild, do.Rebuild)
-    assert rebuild.foreign == db3.memory.report.errant == gtids("A:100")
+    assert db3.memory.report.errant == gtids("A:100")
 
 
 def test_a_bootstrap_from_before_the_adoption_or_upgrade_is_no_second_group() -> None:
