@@ -57,7 +57,8 @@ class Server(NamedTuple):
     `accounts`, `locks`: the members that have an account here, and those whose account is locked. `copies`: how often a
     CLONE replaced its data. `proofs`, `knows`: what its controller has proven, and the newest state that it has, as
     numbers in `Log`. `killed`: its controller has killed it in the epoch of that state. `held`: its controller has made
-    it read-only as a primary. `forged`: transactions from a second group, under GTIDs that the real one uses too."""
+    it read-only as a primary. `forged`: transactions from a second group, under GTIDs that the real one uses too.
+    `appointed`: its group makes it the primary as soon as all members answer."""
 
     disk: int = 1
     memory: int = 0
@@ -74,6 +75,7 @@ class Server(NamedTuple):
     killed: bool = False
     held: bool = False
     forged: int = 0
+    appointed: bool = False
 
     @property
     def holds(self) -> int:
@@ -335,6 +337,19 @@ def killed(model: Model, me: int) -> Model:
     return model.with_server(me, view=0, memory=0, closed=False, held=False, proofs=0)
 
 
+def elected(model: Model, me: int) -> Model:
+    """Complete `group_replication_set_as_primary`, once each member has answered or is expelled.
+
+    MySQL refuses the call beside an UNREACHABLE member, which is like a controller that takes no step. But it accepts
+    the call in the seconds before it notices a loss, and nobody can cancel it then."""
+    own, together = model.servers[me], companions(model, me)
+    if not own.appointed or together != members_of(own.view) or was_expelled(model, me):
+        return model
+    for i in together:
+        model = model.with_server(i, primary=me, appointed=False)
+    return model
+
+
 def expelled(model: Model, me: int, lost: int) -> Model:
     """The group of `me` has a majority and continues without `lost`."""
     together = companions(model, me)
@@ -426,7 +441,7 @@ def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
             if own.forged & model.acknowledged:
                 raise Violation("lost-write", f"{NAMES[me]} has other transactions under {gtids(own.forged)}")
             model = model.with_server(me, group=len(model.names), view=1 << me, primary=me, changes=1)
-            model = model.with_server(me, closed=own.closed or offline, held=False, forged=0)
+            model = model.with_server(me, closed=own.closed or offline, held=False, forged=0, appointed=False)
             model = model._replace(names=(*model.names, log.name_number(state)))
         case do.JoinGroup():
             return joined(model, log, me, action)
@@ -439,11 +454,10 @@ def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
             model = model.with_server(me, closed=True, held=True)
         case do.EnableWrites():
             model = model.with_server(me, held=False)
-        case do.BecomePrimary():  # MySQL refuses it while a member is unreachable, and otherwise waits for each one
-            if not has_majority(model, me) or not all(connects(model, me, i) for i in members_of(own.view)):
+        case do.BecomePrimary():
+            if not has_majority(model, me):
                 return model
-            for i in companions(model, me):
-                model = model.with_server(i, primary=me)
+            model = elected(model.with_server(me, appointed=True), me)
         case do.DisableOfflineMode():
             model = model.with_server(me, closed=False)
         case do.AskPrimary(primary):
@@ -489,6 +503,7 @@ def joined(model: Model, log: Log, me: int, action: do.Action) -> Model:
             disk=held,
             closed=True,
             held=False,
+            appointed=False,
             proofs=proofs,
         )
     return model.with_server(me, proofs=proofs)
@@ -563,6 +578,8 @@ def successors(model: Model, log: Log) -> Iterator[tuple[str, Model]]:
             yield f"{name} crashes", killed(model, me)._replace(crashes=model.crashes - 1)
         if own.memory:
             yield f"{name} writes to its disk", model.with_server(me, disk=own.holds, memory=0)
+        if own.appointed:
+            yield f"{name}'s group makes it the primary", elected(model, me)
         together = companions(model, me)
         for other in members_of(own.view):
             if other not in together and 2 * len(together) > own.view.bit_count():
@@ -586,7 +603,7 @@ def settle(model: Model, log: Log) -> Model:
     for _ in range(ROUNDS):
         before = model
         for me in range(len(model.servers)):
-            model = controlled(model, log, me)
+            model = elected(controlled(model, log, me), me)
             own = model.servers[me]
             model = model.with_server(me, disk=own.holds, memory=0)
             if own.view and was_expelled(model, me):

@@ -27,7 +27,7 @@ from raftctl.planner.group.leader import Verdict
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.view import ClusterView
 from tests.simulation.exhaustive_model import gtids
-from tests.simulation.group_model import GroupRules, explore, live
+from tests.simulation.group_model import GroupRules, Log, explore, live, replayed, start
 
 replace = msgspec.structs.replace
 SEEDS = range(*map(int, os.environ.get("RAFTCTL_MODEL_SEEDS", "0-100").split("-")))
@@ -230,6 +230,9 @@ GOES_WITH_A_WRITE = (
     *(*["db2's controller acts"] * 4, "the leader decides", ALL),
 )
 
+# db1 is cut off just before the switchover to db2 begins. MySQL has not noticed that, and accepts the call.
+APPOINTED = ("db1 is to be removed", *EVERYBODY, "the leader decides", "db1 is isolated", "db2's controller acts")
+
 # Only db1 has an acknowledged write, and it is lost in a complete outage. A person continues with db2.
 WITHOUT_DB1 = (
     "db1 acknowledges a write",
@@ -296,7 +299,7 @@ BROKEN_OF_TWO = [
 def budget(script: tuple[str, ...], *, writes: int) -> dict[str, int]:
     """Allow what a person does only within the script: random lives contain it, too."""
     acts = {"strays": "somebody writes", "stops": "somebody stops", "forces": "a person"}
-    allowed = {act: sum(step.startswith(start) for step in script) for act, start in acts.items()}
+    allowed = {act: sum(step.startswith(text) for step in script) for act, text in acts.items()}
     return {"crashes": 8, "cuts": 3, "writes": writes, "wishes": 1} | allowed
 
 
@@ -315,6 +318,14 @@ def test_with_the_policy_strict_a_new_group_acknowledges_nothing_alone() -> None
     assert explore(depth=8, rules=BootstrapsWithClients(), script=script, **allowed).violation is not None
 
 
+def test_a_switchover_beside_a_lost_member_waits_for_its_expulsion() -> None:
+    log = Log(GroupRules())
+    model = replayed(start(log, wishes=1), log, APPOINTED)
+    assert (model.servers[1].appointed, model.servers[1].primary) == (True, 0)
+    model = replayed(model, log, ("db2's group expels db1", "db2's group makes it the primary"))
+    assert (model.servers[1].appointed, model.servers[1].primary) == (False, 1)
+
+
 SCRIPTS = {
     "a second group, then an outage": SECOND_GROUP_AND_OUTAGE,
     "cut off": CUT_OFF,
@@ -322,6 +333,7 @@ SCRIPTS = {
     "unapplied": UNAPPLIED,
     "during a founding": FOUNDING,
     "removal of an unrecorded primary": GOES_WITH_A_WRITE,
+    "a switchover beside a lost primary": APPOINTED,
     "lost for good": WITHOUT_DB1,
     "cut off for good": CUT_OFF_FOR_GOOD,
     "diverged": (*DIVERGED, "a person continues with db2"),
