@@ -129,7 +129,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
-    if context.group_stalled and not seen.read_only and state.is_failover_automatic:
+    if context.group_stalled and (context.writes_held or not seen.read_only) and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
         return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
     # Leaving while another member is unreachable might cost the group its majority.
@@ -139,11 +139,14 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         # With a stalled disk, mysqld can neither commit nor become read-only.
         return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
     steps_down = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
-    if steps_down or is_closing(seen):
-        return _step_down(seen, context)
     is_short = lacks_members(state, group)
-    if is_short and group.is_primary and not seen.is_read_only:
-        return LocalPlan((HoldWrites(),), note=_too_few(state, group))
+    hold = (HoldWrites(),) if is_short and group.is_primary and not seen.is_read_only else ()
+    # MySQL does not change the primary while a member is unreachable, so no client is in its way then.
+    if (steps_down and group.reachable == len(group.members)) or is_closing(seen):
+        plan = _step_down(seen, context)
+        return msgspec.structs.replace(plan, actions=plan.actions + hold)  # last: a running change may refuse it
+    if hold:
+        return LocalPlan(hold, note=_too_few(state, group))
     is_due = context.writes_held or (context.stays_closed and state.is_failover_automatic)
     if is_due and not is_short and state.phase is Phase.STEADY:
         return LocalPlan((EnableWrites(0),), note="accepts writes again")

@@ -81,6 +81,7 @@ class GroupMemory:
         self._observed_at = 0.0
         self._kills = 0  # since the member was last ONLINE
         self._plugin_hangs_since: float | None = None
+        self._stop_hangs = False  # else it is the start
         self._switchover_since: float | None = None
         self._applier = FailingApplier()
         self._writes = HeldWrites()
@@ -101,6 +102,8 @@ class GroupMemory:
             self.error, self._kills, self._plugin_hangs_since = "", 0, None
         else:
             self.error = group.error or self.error
+        if group.state is GroupState.RECOVERING and not self._stop_hangs:
+            self._plugin_hangs_since = None  # the start has ended, and catching up may take hours
         if state.phase is not Phase.SWITCHOVER and not is_closing(seen):
             self._switchover_since = None
         elif self._switchover_since is None:
@@ -149,8 +152,8 @@ class GroupMemory:
     def failed(self, action: Action, error: str) -> None:
         if not isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
             return
-        self.error = error
-        if not (isinstance(action, LeaveGroup) or _STILL_RUNS in error):
+        self.error, self._stop_hangs = error, isinstance(action, LeaveGroup)
+        if not (self._stop_hangs or _STILL_RUNS in error):
             self._plugin_hangs_since = None
         elif self._plugin_hangs_since is None:
             self._plugin_hangs_since = self._observed_at

@@ -51,6 +51,8 @@ def observed(
     """Return the record after mysqld has shown `group`. `origin_now`: the origin of a group that would begin now."""
     if record.foreign and record.foreign.server_uuid != group.server_uuid:
         record = replace(record, foreign=None)  # a rebuild has replaced the data
+    if record.foreign and group.members:
+        record = replace(record, foreign=replace(record.foreign, gtids=None))  # it may get more transactions
     if record.foreign or not group.origin or state.phase is Phase.UNINITIALIZED:
         return record
     if group.origin != record.origin:
@@ -86,8 +88,10 @@ def bootstrapped(record: GroupRecord, server_uuid: str, origin: int) -> GroupRec
     """Return the record after mysqld's error log has shown that it last bootstrapped a group at `origin`.
 
     This finds a second group that began and ended while the controller was down."""
-    if origin <= record.newest or not record.origin or record.foreign:
+    if origin <= record.newest or not record.origin:
         return record
+    if record.foreign:  # once more before the rebuild: the transactions since the first time count
+        return replace(record, newest=origin, foreign=replace(record.foreign, gtids=None))
     foreign = None if record.entry is Entry.BOOTSTRAP else Foreign(server_uuid, origin)
     return replace(record, newest=origin, foreign=foreign)
 

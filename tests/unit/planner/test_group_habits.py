@@ -182,6 +182,14 @@ def test_a_start_of_the_plugin_that_never_ends_is_killed(error: str, kills: bool
     assert (db3.sees(outside(), limits.PLUGIN_SECONDS) == KILL) == kills
 
 
+@pytest.mark.parametrize(("action", "kills"), [(do.JoinGroup(), False), (do.LeaveGroup(), True)])
+def test_a_member_that_catches_up_after_a_slow_start_is_not_killed(action: do.Action, kills: bool) -> None:
+    db3, recovers = Controller("db3"), seen_in(with_state(a_group("db3"), "db3", GroupState.RECOVERING))
+    db3.sees(outside(), 0.0)
+    db3.memory.failed(action, "it still runs (MySQL error 3663)")
+    assert db3.sees(recovers, limits.PLUGIN_SECONDS) == (KILL if kills else ())
+
+
 def test_any_applier_error_that_recurs_ends_in_a_rebuild_and_rebuilds_back_off() -> None:
     db3 = Controller("db3")
 
@@ -257,6 +265,13 @@ def test_the_old_primary_ends_what_a_switchover_still_waits_for(state: ClusterSt
     assert db1.sees(survives, 50.0 + END_MYSQLD_SECONDS) == KILL
 
 
+def test_no_client_is_ended_for_a_switchover_that_waits_for_an_unreachable_member() -> None:
+    db1 = Controller("db1", a_change(Phase.SWITCHOVER, engine=Engine.GROUP, target="db2"))
+    seen = seen_in(with_state(a_group("db1"), "db3", GroupState.UNREACHABLE))
+    assert [db1.sees(seen, now) for now in (0.0, END_CLIENTS_SECONDS)] == [(), ()]
+    assert do.EndTransactions() in db1.sees(seen_in(a_group("db1", ("db1", "db2"))), END_CLIENTS_SECONDS + 1)
+
+
 def test_a_primary_without_a_controller_can_be_moved() -> None:
     view = view_with(PAUSED, ages={"db1": 3.0})
     for request in (rules.request_switchover, rules.request_failover):
@@ -323,6 +338,18 @@ def test_writes_go_on_if_a_member_is_back_at_the_moment_in_which_they_are_held()
     db1 = Controller("db1", PAUSED)
     db1.memory.done(*db1.sees(seen_in(ALONE), 0.0), PAUSED.epoch, 0.0)
     assert db1.sees(seen_in(a_group("db1"), **CLOSED), 1.0) == (do.EnableWrites(0),)
+
+
+def test_writes_are_held_if_the_target_of_a_switchover_leaves() -> None:
+    db1 = Controller("db1", a_change(Phase.SWITCHOVER, engine=Engine.GROUP, target="db2"))
+    assert do.HoldWrites() in db1.sees(seen_in(ALONE), 0.0)
+
+
+@pytest.mark.parametrize("held", [True, False], ids=["held", "it applies its backlog"])
+def test_a_held_primary_whose_group_hangs_is_restarted(held: bool) -> None:
+    """No member can join it otherwise."""
+    context = a_context(group_stalled=True, writes_held=held)
+    assert rules.decide_local(STATE, "db1", seen_in(ALONE, **CLOSED), context).actions == (KILL if held else ())
 
 
 def test_the_leader_admits_members_to_a_primary_whose_writes_are_held() -> None:
@@ -405,6 +432,16 @@ def test_the_error_log_shows_a_second_group_that_has_ended_and_only_a_rebuild_en
     assert observed(record, STATE, "db3", a_group("db3"), confirmed=True).foreign == Foreign("db3", 200)
     rebuilt = observed(record, STATE, "db3", a_group("new uuid", ()), confirmed=True)
     assert bootstrapped(rebuilt, "new uuid", 200).foreign is None
+
+
+def test_the_transactions_of_a_second_group_are_unknown_again_when_somebody_repeats_the_bootstrap() -> None:
+    record = replace(KNOWN, newest=200, foreign=Foreign("db3", 200, str(gtids("A:101"))))
+    assert bootstrapped(observed(record, STATE, "db3", a_group("db3", ()), confirmed=True), "db3", 200) == record
+    runs = observed(record, STATE, "db3", a_group("db3", ("db3",), view_id="300:1"), confirmed=True)
+    has_ended = bootstrapped(record, "db3", 300)
+    assert runs.foreign == has_ended.foreign == Foreign("db3", 200)
+    rebuilt = observed(has_ended, STATE, "db3", a_group("new uuid", ()), confirmed=True)
+    assert bootstrapped(rebuilt, "new uuid", 300).foreign is None
 
 
 def test_the_member_of_a_second_group_is_fenced_leaves_and_is_rebuilt() -> None:
