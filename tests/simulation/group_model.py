@@ -345,8 +345,9 @@ def elected(model: Model, me: int) -> Model:
     own, together = model.servers[me], companions(model, me)
     if not own.appointed or together != members_of(own.view) or was_expelled(model, me):
         return model
+    everything = _held_by(model, together)  # each member receives the election after all earlier transactions
     for i in together:
-        model = model.with_server(i, primary=me, appointed=False)
+        model = model.with_server(i, primary=me, appointed=False, memory=everything & ~model.servers[i].disk)
     return model
 
 
