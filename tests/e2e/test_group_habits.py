@@ -123,6 +123,7 @@ def test_with_strict_the_primary_does_not_acknowledge_alone(stage: Stage) -> Non
     with stage.writing() as writer:
         stage.sandbox.stop(first, Target.MYSQLD)
         assert writer.wait_for(20, 30), stage.story()
+        assert stage.raftctl("pause").returncode == 0
         stage.sandbox.stop(last, Target.MYSQLD)
         assert f"writes stop on {primary}" in (stage.data_directory(last).parent / "log" / "mysqld.log").read_text()
         stage.wait(lambda s: s.durability.sync_set == (primary,) and s.health == "critical", "status to say so")
@@ -130,8 +131,11 @@ def test_with_strict_the_primary_does_not_acknowledge_alone(stage: Stage) -> Non
         with root(stage, primary) as conn, pytest.raises(ReadOnly):
             conn.execute("CREATE DATABASE alone")
         wait_until(lambda: can_read(stage, primary), what="reads to work", timeout=30)
+        stage.sandbox.stop(primary, Target.CONTROLLER)
         stage.sandbox.start(last, Target.MYSQLD)
+        stage.sandbox.start(primary, Target.CONTROLLER)
         assert writer.wait_for(20, 60), stage.story()
+        assert stage.raftctl("resume").returncode == 0
         stage.sandbox.start(first, Target.MYSQLD)
     assert (stage.healthy_primary(), mysqld_pid(stage.sandbox, primary)) == (primary, before)
     stage.verify(writer)
@@ -231,5 +235,7 @@ def test_a_second_group_is_fenced_and_its_member_is_rebuilt(stage: Stage, has_en
     with root(stage, member) as conn:
         assert not conn.query("SHOW DATABASES LIKE 'second_group'")
     saved = [entry.detail for entry in stage.history() if (entry.kind, entry.member) == ("errant-saved", member)][-1]
-    assert written <= GTIDSet.parse(saved["gtids"]) <= saved_in(Path(saved["saved"]).parent)
-    assert b"second_group" in Path(saved["saved"]).read_bytes()
+    file = Path(saved["saved"])
+    origin = int(file.name.removeprefix("second-group-").partition("-")[0])
+    assert written <= GTIDSet.parse(saved["gtids"]) <= saved_in(file.parent, second_group=origin)
+    assert b"second_group" in file.read_bytes()

@@ -57,20 +57,18 @@ class FailingApplier:
 
 
 class HeldWrites:
-    """Knows whether a primary is read-only because its group lacks members, and not because a person wants it."""
+    """Knows whether a read-only primary only waits for enough members, and for neither MySQL nor a person."""
 
     def __init__(self) -> None:
         self.is_held = False
         self._was_open = False  # so MySQL will not make it writable by itself
-        self._closed_by_hand = False
 
     def note(self, state: ClusterState, seen: MySQLObservation, group: GroupView, *, stays_closed: bool) -> None:
         if not (group.is_primary and seen.read_only):
-            self.is_held, self._closed_by_hand, self._was_open = False, False, group.is_primary
-        elif not lacks_members(state, group):
-            self._closed_by_hand |= stays_closed and not self.is_held
-        elif not self._closed_by_hand:
-            self.is_held |= self._was_open or stays_closed
+            self.is_held, self._was_open = False, group.is_primary
+        elif group.was_held or state.is_failover_automatic:
+            # A member that stops holds the writes before it leaves. `stays_closed` gives it time for that.
+            self.is_held |= stays_closed or (self._was_open and lacks_members(state, group))
 
 
 class GroupMemory:
@@ -83,6 +81,7 @@ class GroupMemory:
         self._observed_at = 0.0
         self._kills = 0  # since the member was last ONLINE
         self._plugin_hangs_since: float | None = None
+        self._stop_hangs = False  # else it is the start
         self._switchover_since: float | None = None
         self._applier = FailingApplier()
         self._writes = HeldWrites()
@@ -103,6 +102,8 @@ class GroupMemory:
             self.error, self._kills, self._plugin_hangs_since = "", 0, None
         else:
             self.error = group.error or self.error
+        if group.state is GroupState.RECOVERING and not self._stop_hangs:
+            self._plugin_hangs_since = None  # the start has ended, and catching up may take hours
         if state.phase is not Phase.SWITCHOVER and not is_closing(seen):
             self._switchover_since = None
         elif self._switchover_since is None:
@@ -151,8 +152,8 @@ class GroupMemory:
     def failed(self, action: Action, error: str) -> None:
         if not isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
             return
-        self.error = error
-        if not (isinstance(action, LeaveGroup) or _STILL_RUNS in error):
+        self.error, self._stop_hangs = error, isinstance(action, LeaveGroup)
+        if not (self._stop_hangs or _STILL_RUNS in error):
             self._plugin_hangs_since = None
         elif self._plugin_hangs_since is None:
             self._plugin_hangs_since = self._observed_at

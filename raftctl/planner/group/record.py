@@ -10,7 +10,7 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.group import members_needed
+from raftctl.cluster.group import lacks_members, members_needed
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
@@ -42,6 +42,7 @@ class GroupRecord(msgspec.Struct, frozen=True):
     entry: Entry | None = None  # until mysqld is seen in the group
     foreign: Foreign | None = None
     whole_in: str | None = None  # the `branch` in which the group last had enough members for the setting `durability`
+    held: bool = False  # see `GroupView.was_held`
 
 
 def observed(
@@ -50,6 +51,8 @@ def observed(
     """Return the record after mysqld has shown `group`. `origin_now`: the origin of a group that would begin now."""
     if record.foreign and record.foreign.server_uuid != group.server_uuid:
         record = replace(record, foreign=None)  # a rebuild has replaced the data
+    if record.foreign and group.members:
+        record = replace(record, foreign=replace(record.foreign, gtids=None))  # it may get more transactions
     if record.foreign or not group.origin or state.phase is Phase.UNINITIALIZED:
         return record
     if group.origin != record.origin:
@@ -85,10 +88,26 @@ def bootstrapped(record: GroupRecord, server_uuid: str, origin: int) -> GroupRec
     """Return the record after mysqld's error log has shown that it last bootstrapped a group at `origin`.
 
     This finds a second group that began and ended while the controller was down."""
-    if origin <= record.newest or not record.origin or record.foreign:
+    if origin <= record.newest or not record.origin:
         return record
+    if record.foreign:  # once more before the rebuild: the transactions since the first time count
+        return replace(record, newest=origin, foreign=replace(record.foreign, gtids=None))
     foreign = None if record.entry is Entry.BOOTSTRAP else Foreign(server_uuid, origin)
     return replace(record, newest=origin, foreign=foreign)
+
+
+def without_origins(record: GroupRecord) -> GroupRecord:
+    """Return the record after a time in which nobody has kept it. The next group counts as the cluster's."""
+    return replace(record, origin=0, newest=0, entry=None)
+
+
+def with_hold(record: GroupRecord, state: ClusterState, group: GroupView, *, read_only: bool) -> GroupRecord:
+    """Record whether it is raftctl that makes the primary read-only. `group` must be annotated.
+
+    A writable primary that lacks members counts already, because its controller may end right after holding writes."""
+    if read_only:
+        return replace(record, held=record.held or group.was_held)
+    return replace(record, held=group.is_primary and lacks_members(state, group))
 
 
 def annotated(record: GroupRecord, state: ClusterState, group: GroupView) -> GroupView:
