@@ -15,6 +15,8 @@ from raftctl.cluster.readers import Reader
 CLIENT_ERRORS = range(2000, 3000)  # errors of MySQL's client library: no server answered
 NO_ANSWER = (2003, 2013)  # CR_CONN_HOST_ERROR, CR_SERVER_LOST
 TOO_MANY_CONNECTIONS = 1040
+RELAY_LOG_UNREADABLE = (13121, 1594)  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients
+APPLIER_FATAL = 13117  # ER_SERVER_REPLICA_FATAL_ERROR has many causes
 
 
 class ReceiverState(enum.StrEnum):
@@ -67,6 +69,12 @@ class Channel(msgspec.Struct, frozen=True):
     def finds_no_connection(self) -> bool:
         """Whether the source refuses the receiver because `max_connections` is used up."""
         return self.receiver is ReceiverState.CONNECTING and self.receiver_error_code == TOO_MANY_CONNECTIONS
+
+    @property
+    def is_torn(self) -> bool:
+        """Whether the applier has stopped because it cannot read the relay log, or open it at its position."""
+        cannot_open = self.applier_error_code == APPLIER_FATAL and "relay log" in self.applier_error.lower()
+        return cannot_open or self.applier_error_code in RELAY_LOG_UNREADABLE
 
     def hears(self, deaf_seconds: float) -> bool:
         """Whether the receiver is connected, and heard from its source within `deaf_seconds`."""

@@ -146,6 +146,8 @@ class Memory:
             self.failure = ""  # the failure is from an earlier epoch
             self._epoch_at = now
         seen, self._is_starting = probe.observation, known.started_read_only
+        if seen is not None and seen.channel is not None and seen.channel.applier_running and self.proofs.start_failed:
+            self.proofs = msgspec.structs.replace(self.proofs, start_failed=False)
         if seen is not None:
             seen = self.outside_acks.note(state, seen, known.reports, now)
             probe = msgspec.structs.replace(probe, observation=seen)

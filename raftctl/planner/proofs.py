@@ -22,6 +22,7 @@ from raftctl.planner.actions import (
     KeepAccounts,
     LeaveGroup,
     LockAccounts,
+    SetAcknowledging,
     StartApplier,
     StartReceiver,
     StopReceiver,
@@ -50,7 +51,7 @@ class Proofs(msgspec.Struct, frozen=True):
     asked_epoch: int = 0  # the epoch in which AskPrimary last succeeded
     primary_executed: GTIDSet | None = None  # the GTIDs that AskPrimary returned; None after joining a MySQL group
     relay_log_replaced: bool = False  # the relay log has only what this mysqld process has received
-    start_failed: bool = False  # the last START REPLICA has failed
+    start_failed: bool = False  # START REPLICA or the sync before it has failed, and the applier has not run since
 
     def in_session(self, session: int) -> Proofs:
         """Return `self` if `session` is the same connection to mysqld, else empty proofs."""
@@ -68,8 +69,8 @@ class Proofs(msgspec.Struct, frozen=True):
             case StopReceiver() | StopWriting() | LeaveGroup(kill=False):
                 return replace(self, stopped_epoch=epoch)
             case StartReceiver():
-                return replace(self, receiver_epoch=epoch, start_failed=False)
-            case StartApplier():
+                return replace(self, receiver_epoch=epoch)
+            case StartApplier() | SetAcknowledging(on=True):
                 return replace(self, start_failed=False)
             case FoundGroup() | JoinGroup():
                 return replace(self, stopped_epoch=0, primary_executed=None)
@@ -100,7 +101,7 @@ class Proofs(msgspec.Struct, frozen=True):
                 return replace(self, stopped_epoch=0, primary_executed=None)
             case StartReceiver():  # the receiver may have started anyway, which makes `primary_executed` outdated
                 return replace(self, primary_executed=None, start_failed=True)
-            case StartApplier():
+            case StartApplier() | SetAcknowledging(on=True):
                 return replace(self, start_failed=True)
             case DiscardRelayLog():  # the next START REPLICA may succeed without it
                 return replace(self, start_failed=False)

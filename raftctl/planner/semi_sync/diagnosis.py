@@ -13,7 +13,7 @@ from raftctl.planner.forced import continue_without
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.forgetting import has_forgotten
 from raftctl.planner.semi_sync.lost_writes import lost_writes
-from raftctl.planner.semi_sync.replica import DIVERGED, TORN
+from raftctl.planner.semi_sync.replica import DIVERGED
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView, disk_stall
 
@@ -222,7 +222,8 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
 def cannot_apply(report: MemberReport) -> bool:
     """Whether the applier has work left, but stopped with an error that no retry can fix."""
     seen = report.observation
-    return bool(seen and seen.channel and seen.channel.applier_error_code in DIVERGED | TORN) and is_far_behind(report)
+    channel = seen.channel if seen else None
+    return bool(channel and (channel.applier_error_code in DIVERGED or channel.is_torn)) and is_far_behind(report)
 
 
 def is_far_behind(report: MemberReport) -> bool:

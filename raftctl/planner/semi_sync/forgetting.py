@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.actions import (
     Action,
@@ -80,8 +80,7 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
     channel, note = seen.channel, "replaces its relay log, because its host lost power"
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=note)
-    has_work = not seen.gtid_received <= seen.gtid_executed and not seen.by_hand.delay_seconds
-    if has_work and channel is not None and not (channel.applier_error_code or context.proofs.start_failed):
+    if channel is not None and _can_apply_more(seen, channel, context):
         start = () if channel.applier_running else (StartApplier(),)
         return LocalPlan(
             (*start, *free_applier(context), WaitApplied()), note=f"applies received transactions, and {note}"
@@ -93,6 +92,14 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
         why = f"{me} has transactions that {state.primary} lost"
         return LocalPlan(note=why, needs_rebuild=why)
     return LocalPlan((DiscardRelayLog(),), note=note)
+
+
+def _can_apply_more(seen: MySQLObservation, channel: Channel, context: LocalContext) -> bool:
+    left = seen.gtid_received - seen.gtid_executed
+    if not left or channel.applier_error_code or context.proofs.start_failed or seen.by_hand.delay_seconds:
+        return False
+    # The header of a relay log may name transactions that an earlier file has lost. The applier then idles.
+    return not (context.held_up and channel.applier_running and not left & (seen.gtid_owned | seen.gtid_reserved))
 
 
 def catch_up(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:

@@ -24,6 +24,7 @@ from raftctl.planner.actions import (
     StartApplier,
     StartReceiver,
     StopReceiver,
+    SyncRelayLog,
     WaitApplied,
 )
 from raftctl.planner.plans import LocalContext, LocalPlan
@@ -47,10 +48,8 @@ READING_ERRORS = frozenset({1236, 13114})
 # The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
 # exists already; a foreign key fails; a type does not fit.
 DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
-# The applier cannot read the relay log (ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients), or
-# cannot open it at its position (ER_SERVER_REPLICA_FATAL_ERROR).
-TORN = frozenset({13121, 1594, 13117})
 INCOMPLETE = "a CLONE did not finish"
+UNREADABLE = "its relay log cannot be read"
 
 
 def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -105,14 +104,17 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if context.forgot and not context.incomplete and (replacing := replace_relay_log(state, me, seen, context)):
         return replacing
     if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
-        return LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
+        plan = LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
+        return _or_leave(state, me, seen, plan, context)
     syncing = keep_syncing(state, seen, context) if acknowledging else sync_for_good(context)
-    if syncing and not (acknowledging and seen.relay_log_synced and state.settings.acknowledge_from == "memory"):
+    if syncing and acknowledging and not seen.relay_log_synced:
         return LocalPlan(syncing)
     plan = _follow(state, me, seen, context)
     if seen.channel is None or seen.channel.receiver is not ReceiverState.ON or StopReceiver() in plan.actions:
         return plan  # what only makes it faster waits until it receives
-    return msgspec.structs.replace(plan, actions=syncing + catch_up(state, seen, context) + plan.actions)
+    # The removal of the mark comes last, because a relay log that cannot be synced must not block its own repair.
+    first, last = ((), syncing) if SyncRelayLog(each_event=True) in syncing else (syncing, ())
+    return msgspec.structs.replace(plan, actions=first + catch_up(state, seen, context) + plan.actions + last)
 
 
 def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -134,34 +136,47 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
     if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
         return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
-    if seen.channel is not None and _is_torn(seen, seen.channel, context):
-        return _discard_torn(state, me, seen, seen.channel)
+    if discarding := _discard_unreadable(state, me, seen, context):
+        return discarding
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
     # were later removed from the primary. So it first compares its GTIDs with the primary's.
     compared = me in state.sync_set or _is_compared(state, seen, context)
     if not points_to(state, me, seen.channel) or not compared:
-        return _repoint(state, me, seen, context)
+        return _or_leave(state, me, seen, _repoint(state, me, seen, context), context)
     if not context.password_in_use:
         return _change_login(state, me, seen, context)
-    return _receive(state, me, seen, context)
+    return _or_leave(state, me, seen, _receive(state, me, seen, context), context)
 
 
-def _is_torn(seen: MySQLObservation, channel: Channel, context: LocalContext) -> bool:
+def _discard_unreadable(
+    state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext
+) -> LocalPlan | None:
+    """Plan to discard a relay log that MySQL cannot read. A member of the sync set must first leave it.
+
+    Its received GTIDs do not show what would be lost: MySQL finds them by reading the relay log."""
+    channel = seen.channel
+    if channel is None or channel.applier_running:
+        return None
+    if me not in state.sync_set and (channel.is_torn or _cannot_start(seen, context)):
+        step = DiscardRelayLog() if channel.receiver is ReceiverState.OFF else StopReceiver()
+        return LocalPlan((step,), note=UNREADABLE)
+    if not channel.is_torn or (not points_to(state, me, channel) and seen.gtid_received <= seen.gtid_executed):
+        return None  # a change of the source discards it
+    stop = () if channel.receiver is ReceiverState.OFF else (StopReceiver(),)
+    return LocalPlan(stop, note=f"must leave the sync set: {UNREADABLE}", needs_rebuild=UNREADABLE)
+
+
+def _cannot_start(seen: MySQLObservation, context: LocalContext) -> bool:
     """If the index of the relay logs is wrong, START REPLICA itself fails, and the applier shows no error."""
-    if channel.applier_running:
-        return False
-    cannot_start = context.proofs.start_failed and not channel.applier_error_code
-    return channel.applier_error_code in TORN or (cannot_start and seen.gtid_received <= seen.gtid_executed)
+    return context.proofs.start_failed and not (seen.channel and seen.channel.applier_error_code)
 
 
-def _discard_torn(state: ClusterState, me: str, seen: MySQLObservation, channel: Channel) -> LocalPlan:
-    """Discard a relay log that the applier cannot read, as soon as no failover counts on what is left in it."""
-    why = "its relay log cannot be read"
-    if channel.receiver is not ReceiverState.OFF:
-        return LocalPlan((StopReceiver(),), note=why)
-    if me in state.sync_set and not seen.gtid_received <= seen.gtid_executed:
-        return LocalPlan(note=f"must leave the sync set: {why}", needs_rebuild=why)
-    return LocalPlan((DiscardRelayLog(),), note=why)
+def _or_leave(
+    state: ClusterState, me: str, seen: MySQLObservation, plan: LocalPlan, context: LocalContext
+) -> LocalPlan:
+    """If replication cannot start, try again, but tell the leader not to wait for this member for ever."""
+    must_leave = _cannot_start(seen, context) and me in state.sync_set and not plan.needs_rebuild
+    return msgspec.structs.replace(plan, needs_rebuild="replication cannot start") if must_leave else plan
 
 
 def _is_compared(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:

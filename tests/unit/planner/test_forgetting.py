@@ -75,7 +75,7 @@ def test_a_replica_begins_to_receive_before_it_stops_syncing():
 
 def test_a_member_that_no_longer_acknowledges_removes_its_mark():
     state, seen = replace(MEMORY, sync_set=("db1", "db3")), a_replica(semi_sync=a_semi_sync(replica_enabled=False))
-    assert actions(state, seen, unsynced=True) == (RAISE,)
+    assert actions(state, seen, unsynced=True, asked_epoch=1, primary_executed=gtids("A:1-100")) == (RAISE,)
 
 
 @pytest.mark.parametrize("sync_set", [("db1", "db2", "db3"), ("db1", "db3")])
@@ -123,7 +123,7 @@ def test_a_failed_sync_makes_it_replace_its_relay_log_again():
 
 @pytest.mark.parametrize(
     ("in_sync_set", "received", "discards"),
-    [(True, "A:1-110", False), (True, "A:1-100", True), (False, "A:1-110", True)],
+    [(True, "A:1-110", False), (True, "A:1-100", False), (False, "A:1-110", True)],
 )
 def test_an_unreadable_relay_log_is_discarded_when_no_failover_counts_on_it(in_sync_set, received, discards):
     state = DISK if in_sync_set else a_state(sync_set=("db1", "db3"))
@@ -132,10 +132,40 @@ def test_an_unreadable_relay_log_is_discarded_when_no_failover_counts_on_it(in_s
     assert (plan.actions, bool(plan.needs_rebuild)) == ((do.DiscardRelayLog(),) * discards, not discards)
 
 
-def test_a_relay_log_is_discarded_if_replication_cannot_start_and_all_is_applied():
-    stopped = a_channel(receiver="OFF", applier_running=False)
-    assert actions(DISK, a_replica(channel=stopped), start_failed=True) == (do.DiscardRelayLog(),)
-    assert do.DiscardRelayLog() not in actions(DISK, a_replica(received="A:1-110", channel=stopped), start_failed=True)
+@pytest.mark.parametrize("received", ["", "A:1-110"])
+def test_if_replication_cannot_start_the_relay_log_is_discarded_only_outside_the_sync_set(received):
+    stopped, failed = a_channel(receiver="OFF", applier_running=False), a_context(start_failed=True)
+    silent = a_replica(received=received, channel=stopped, semi_sync=a_semi_sync(replica_enabled=False))
+    for seen, retry in (
+        (a_replica(received=received, channel=stopped), do.StartReceiver()),
+        (silent, do.SetAcknowledging(on=True)),
+    ):
+        plan = decide_local(DISK, "db2", seen, failed)
+        assert (plan.actions[0], bool(plan.needs_rebuild)) == (retry, True)
+    assert decide_local(a_state(sync_set=("db1", "db3")), "db2", silent, failed).actions == (do.DiscardRelayLog(),)
+
+
+def test_a_start_that_only_timed_out_is_no_failure():
+    memory, probe = Memory("db2", 0.0), ProbeResult(1, a_replica())
+    memory.observed(DISK, probe, Circumstances(confirmed=True), 0.0)
+    memory.failed(do.StartApplier(), "timeout")
+    assert not memory.observed(DISK, probe, Circumstances(confirmed=True), 1.0).needs_rebuild
+
+
+@pytest.mark.parametrize(("error", "is_torn"), [("Error initializing relay log position", True), ("no memory", False)])
+def test_a_fatal_error_of_the_applier_is_a_tear_only_if_it_names_the_relay_log(error, is_torn):
+    assert a_channel(applier_error_code=13117, applier_error=error).is_torn == is_torn
+
+
+def test_a_relay_log_that_cannot_be_synced_does_not_block_its_repair():
+    seen = a_replica(channel=TORN, semi_sync=a_semi_sync(replica_enabled=False))
+    assert actions(replace(MEMORY, sync_set=("db1", "db3")), seen, unsynced=True) == (do.DiscardRelayLog(),)
+
+
+@pytest.mark.parametrize(("owned", "expected"), [("", do.DiscardRelayLog()), ("A:101", do.FreeApplier())])
+def test_it_does_not_wait_for_transactions_that_only_a_header_names(owned, expected):
+    seen = a_replica(received="A:1-110", owned=owned, channel=OFF)
+    assert actions(MEMORY, seen, **answered("A:1-110", held_up=True))[0] == expected
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(0.1, ()), (2.0, (RAISE,))])
