@@ -22,6 +22,7 @@ from raftctl.planner.actions import Action
 from raftctl.planner.memory import Circumstances, ProbeResult
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.view import ClusterView, Seen
+from tests.simulation.cluster_model_mark import Mark
 
 if TYPE_CHECKING:
     from tests.simulation.cluster_model_mysqld import Mysqld
@@ -49,6 +50,8 @@ class Controller:
         self._world = world
         self._rng = rng
         self.mysqld: Mysqld = world.mysqlds[name]
+        self.mark = Mark(self.mysqld, world.rules)
+        self.knows_login = True  # on disk: that replication has the current password
         self.seq = 0
         self.alive = False
         self.start()
@@ -79,6 +82,12 @@ class Controller:
             if self.task and self.task.actions and self._rng.random() < 0.3:
                 self._leave_behind(self.task)
 
+    def stop(self) -> None:
+        """Stop in an orderly way."""
+        if self.running and not self.mysqld.alive:
+            self.mark.sync_and_remove()
+        self.kill()
+
     @property
     def running(self) -> bool:
         return self.alive and self._world.now >= self.paused_until
@@ -87,7 +96,28 @@ class Controller:
         """Abandon a statement that was sent.
 
         The server may execute it at any time, unless its session is ended."""
+        self._before_statement(task.actions[0])
         self._world.stray.append((self.name, task.starts, task.actions[0], task.epoch))
+
+    def _before_statement(self, action: Action) -> None:
+        """Write what the executor writes to its own files before it sends the statement."""
+        match action:
+            case do.SyncRelayLog(each_event=False):
+                self.mark.write()
+            case do.DiscardRelayLog():
+                self.knows_login = False
+
+    def _after_statement(self, action: Action) -> None:
+        """Do what the executor does itself when mysqld has answered. An abandoned statement lacks this part."""
+        match action:
+            case do.StopReceiver() if self._world.rules.syncs_when_fenced:
+                self.mysqld.sync_relay_log()
+            case do.SyncRelayLog(each_event=True):
+                self.mark.sync_and_remove()
+            case do.CaughtUp():
+                self.mark.caught_up()
+            case do.PointTo():
+                self.knows_login = True
 
     # --- the log --------------------------------------------------------------------------------------
 
@@ -127,8 +157,14 @@ class Controller:
         self.task = Task(actions, self.state.version, self.state.epoch, self.mysqld.starts)
 
     def circumstances(self) -> Circumstances:
-        has_lease = self._world.now < self.lease_until
-        return Circumstances(confirmed=self.confirmed, lease_valid=has_lease, reports=self.book.all_latest())
+        return Circumstances(
+            confirmed=self.confirmed,
+            lease_valid=self._world.now < self.lease_until,
+            reports=self.book.all_latest(),
+            password_in_use=self.knows_login,
+            unsynced=self.mark.exists,
+            forgot=self.mark.forgot,
+        )
 
     def _mysqld_silent(self) -> None:
         self.task = None
@@ -174,7 +210,9 @@ class Controller:
             case do.Fence() if self._rng.random() < 0.3:
                 self.mysqld.go_offline()  # there was no time for the next fencing step
             case _:
+                self._before_statement(action)
                 self._world.carry_out(self.mysqld, action, task.epoch)
+                self._after_statement(action)
         if isinstance(action, do.StopWriting) and (self.mysqld.running or self.mysqld.waiting):
             self.memory.failed(action, "a commit is in progress")
             self.task = None

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from raftctl.cluster.observation import ReceiverState
+from raftctl.cluster.state import Phase
 
 if TYPE_CHECKING:
     from tests.simulation.cluster_model_world import World
@@ -37,9 +38,14 @@ class Config:
     weights: tuple[int, ...] = ()
     available: bool = False  # durability_policy
     outsiders: int = 0  # replicas that are not members, but acknowledge
+    acknowledge_from: str = "disk"  # at first
+    setting_rate: float = 0.0  # changes of `acknowledge_from`
+    apply_rate: float = 1.0  # a loss of power takes only what is not applied yet
+    power_cut_rate: float = 0.0  # more power cuts, while the primary or S changes or a member has forgotten
+    tear_probability: float = 0.0  # that a power cut tears the relay log
 
     @classmethod
-    def drawn(cls, rng: random.Random) -> Config:
+    def drawn(cls, rng: random.Random, power_rng: random.Random) -> Config:
         members, acks = rng.choice(((3, 1), (3, 1), (3, 1), (5, 2), (5, 2), (4, 2), (2, 1), (3, 2), (5, 1), (3, 0)))
         return cls(
             members=members,
@@ -54,7 +60,16 @@ class Config:
             stray_probability=rng.choice((0.0, 0.0, 0.05)),
             weights=tuple(rng.choice((0, 0, 1, 4)) for _ in FAULTS),
             available=rng.random() < 0.4,
+            acknowledge_from=power_rng.choice(("memory", "memory", "disk")),
+            setting_rate=power_rng.choice((0.0, 0.0, 0.05)),
+            apply_rate=power_rng.choice((1.0, 0.1)),
+            power_cut_rate=power_rng.choice((0.0, 0.03, 0.1)),
+            tear_probability=power_rng.choice((0.0, 0.5)),
         )
+
+
+# A `focus` for runs that are about something else than power cuts.
+STEADY_POWER = {"setting_rate": 0.0, "apply_rate": 1.0, "power_cut_rate": 0.0, "tear_probability": 0.0}
 
 
 class Faults:
@@ -74,6 +89,16 @@ class Faults:
         if any(world.config.weights) and self._rng.random() < world.config.fault_rate:
             (fault,) = self._rng.choices(FAULTS, world.config.weights)
             fault(self)
+        if world.power_rng.random() < world.config.setting_rate:
+            world.acknowledge_from("disk" if world.state.settings.acknowledge_from == "memory" else "memory")
+        if world.power_rng.random() < world.config.power_cut_rate and self._is_delicate():
+            world.power_rng.choice((self.kill_host, self.kill_host, self.reboot_host, self.kill_everything))()
+
+    def _is_delicate(self) -> bool:
+        """Whether the primary or S is changing, or a member that has forgotten is receiving again."""
+        state = self._world.state
+        refills = any(c.mark.forgot and c.mysqld.dump and c.mysqld.alive for c in self._world.controllers.values())
+        return state.phase is not Phase.STEADY or bool(set(state.locked) & set(state.sync_set)) or refills
 
     def _later(self, undo: Callable[[], None]) -> None:
         self._back.append((self._world.now + self._rng.choice((0.0, 0.5, 1.0, 3.0, 8.0, 20.0)), undo))
@@ -81,16 +106,12 @@ class Faults:
     def _name(self) -> str:
         return self._rng.choice(list(self._world.mysqlds))
 
-    def kill_mysqld(self, name: str = "", *, power: bool = False) -> None:
+    def kill_mysqld(self, name: str = "") -> None:
         name = name or self._name()
         if name in self._world.cloning:
             return
-        mysqld = self._world.mysqlds[name]
-        self._world.trace(lambda: f"FAULT kill mysqld {name}{', power fails' if power else ''}")
-        if power:
-            mysqld.lose_power(self._rng.randint(0, len(mysqld.unsynced)))
-        else:
-            mysqld.kill()
+        self._world.trace(lambda: f"FAULT kill mysqld {name}")
+        self._world.mysqlds[name].kill()
         self._later(lambda: self._restart(name))
 
     def _restart(self, name: str) -> None:
@@ -101,21 +122,30 @@ class Faults:
         if self._world.state.primary:
             self.kill_mysqld(self._world.state.primary)
 
-    def kill_controller(self, name: str = "") -> None:
-        controller = self._world.controllers[name or self._name()]
+    def kill_controller(self) -> None:
+        controller = self._world.controllers[self._name()]
         self._world.trace(lambda: f"FAULT kill controller {controller.name}")
         controller.kill()
         self._later(controller.start)
 
-    def kill_host(self) -> None:
+    def kill_host(self, name: str = "") -> None:
+        world, name = self._world, name or self._name()
+        keep = self._rng.randint(0, len(world.mysqlds[name].unsynced))
+        world.cut_power(name, keep=keep, tears=world.power_rng.random() < world.config.tear_probability)
+        self._later(lambda: self._restart(name))
+        self._later(world.controllers[name].start)
+
+    def reboot_host(self) -> None:
+        """Stop mysqld and then the controller, as systemd does. The power fails before Linux syncs the rest."""
         name = self._name()
-        self.kill_mysqld(name, power=True)
-        self.kill_controller(name)
+        self._world.trace(lambda: f"FAULT reboot {name}")
+        self._world.mysqlds[name].kill()
+        self._world.controllers[name].stop()
+        self.kill_host(name)
 
     def kill_everything(self) -> None:
         for name in self._world.mysqlds:
-            self.kill_mysqld(name, power=True)
-            self.kill_controller(name)
+            self.kill_host(name)
 
     def pause_controller(self) -> None:
         controller = self._world.controllers[self._name()]
@@ -151,7 +181,7 @@ class Faults:
     def slow_applier(self) -> None:
         name = self._name()
         self._world.apply_rate[name] = self._rng.choice((0.0, 0.1))
-        self._later(lambda: self._world.apply_rate.__setitem__(name, 1.0))
+        self._later(lambda: self._world.apply_rate.__setitem__(name, self._world.config.apply_rate))
 
     def slow_receiver(self) -> None:
         name = self._name()

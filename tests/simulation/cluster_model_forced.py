@@ -25,6 +25,7 @@ FORCED_MAX = 2
 
 
 class ForcedWorld(MemberWorld):
+    loss_rate = 0.02
     forced = 0
     not_needed = 0
     lost = 0  # acknowledged writes that forced memberships lost
@@ -35,18 +36,29 @@ class ForcedWorld(MemberWorld):
 
     def tick(self) -> None:
         super().tick()
-        if not self.healing and self.forced < FORCED_MAX and self.rng.random() < 0.02:
+        if not self.healing and self.forced < FORCED_MAX and self.rng.random() < self.loss_rate:
             self._lose_hosts()
         if self._away and self.rng.random() < 0.03:
-            name = self._away.pop()
-            self.controllers[name].start()
-            if name not in self.cloning:
-                self.mysqlds[name].start()
+            self.boot(self._away.pop())
 
     def _lose_hosts(self) -> None:
         members = sorted(self.state.members)
         most = self.rng.choice((len(members) // 2, len(members) - 1))
         survivors = self.rng.sample(members, self.rng.randint(1, max(1, most)))
+        if self.config.power_cut_rate and self.power_rng.random() < 0.5:
+            self.blackout(survivors)
+        self.continue_with(survivors)
+
+    def blackout(self, survivors: Collection[str]) -> None:
+        for name in self.mysqlds:
+            self.cut_power(name, tears=self.power_rng.random() < self.config.tear_probability)
+        for name in survivors:
+            applied = self.controllers[name].applied
+            self.boot(name)
+            self.controllers[name].advance(applied)
+
+    def continue_with(self, survivors: list[str]) -> None:
+        """Lose the other hosts, and let a person run `force-members`."""
         self._kill_all_but(survivors)
         for _ in range(self.rng.choice((0, 4, 40))):
             super().tick()
@@ -56,6 +68,8 @@ class ForcedWorld(MemberWorld):
         before = self.state_at(self.controllers[donor].applied)
         if before.phase is Phase.UNINITIALIZED or not set(survivors) <= set(before.members):
             return
+        for name in survivors:
+            self.mysqlds[name].sync_relay_log()  # a person takes longer than that
         probes = {m: self._probes(m, before) if m in survivors else SILENT for m in before.members}
         plan = judge_force(semi_sync, before.members, probes, survivors=survivors)
         if isinstance(plan, ForcePlan):
@@ -68,17 +82,23 @@ class ForcedWorld(MemberWorld):
     def _probes(self, member: str, state: ClusterState) -> SurvivorProbe:
         seen = self.observe(self.mysqlds[member])
         told = MySQLFacts(MySQLState.FENCED, seen, incomplete=member in self.incomplete)
-        report = MemberReport(member=member, seq=1, version=state.version, epoch=state.epoch, mysql=told)
+        mark = self.controllers[member].mark
+        report = MemberReport(
+            member, 1, state.version, state.epoch, mysql=told, unsynced=mark.exists, forgot=self.has_forgotten(member)
+        )
         raft = RaftFacts("follower", 1, "", 0, 0, 0, self.voters, self.learners)
         facts = MemberFacts(node=member, version="", raft=raft, report=report, state=state)
         return SurvivorProbe(facts=facts, mysql=seen, mysql_answers=True)
+
+    def has_forgotten(self, member: str) -> bool:
+        return self.controllers[member].mark.forgot
 
     def _lose(self, plan: ForcePlan, before: ClusterState, *, is_newest: bool) -> None:
         target = self.mysqlds[plan.target]
         held = [t for t in self.acknowledged if target.has(t)]
         lost = len(self.acknowledged) - len(held)
         # Look for the warning, not for the promise: then a new wording cannot silently turn this check off.
-        warned = any("their number is unknown" in text for text in plan.losses)
+        warned = any("acknowledged may be lost" in text for text in plan.losses)
         if lost and not warned and is_newest and self.config.acks:
             raise Violation("lost-write", f"{lost} writes are lost, but the reported losses are {plan.losses}")
         self.lost += lost

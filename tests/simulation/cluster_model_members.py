@@ -68,6 +68,7 @@ class MemberWorld(World):
         settings = Settings(
             durability="majority" if self.config.acks else "async",
             durability_policy="available" if self.config.available else "strict",
+            acknowledge_from=self.config.acknowledge_from,
         )
         self.commit(
             c.InitCluster(
@@ -109,7 +110,7 @@ class MemberWorld(World):
         mysqld._uuids = 1000 * next(self._uids)
         mysqld.renew_uuid()
         self.mysqlds[name] = mysqld
-        self.apply_rate[name] = 1.0
+        self.apply_rate[name] = self.config.apply_rate
         self.receive_rate[name] = self.config.receive_rate
         for controller in self.controllers.values():
             if controller.alive:
@@ -268,7 +269,7 @@ class MemberWorld(World):
                 return f"{m.name} does not replicate from {primary.name}"
             if m.executed_set != primary.executed_set or m.waiting or m.running:
                 return f"{m.name} differs from {primary.name}"
-        return ""
+        return self._wrongly_marked()
 
     def _going(self) -> tuple[Iterable[str], ...]:
         state = self.state

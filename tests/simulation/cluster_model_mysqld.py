@@ -19,6 +19,7 @@ from raftctl.cluster.readers import Reader
 REFUSED = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 UNREACHABLE = 2003  # CR_CONN_HOST_ERROR
 LOCKED = 3118  # ER_ACCOUNT_HAS_BEEN_LOCKED
+UNREADABLE = 13121  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE
 
 
 class Violation(AssertionError):
@@ -77,6 +78,7 @@ class Mysqld:
         self._acknowledged = acknowledged
         self._uuids = 0
         self.starts = 0
+        self.boot = 0  # of its host
         self.alive = False
         self.frozen = False
         self.renew_uuid()
@@ -87,6 +89,7 @@ class Mysqld:
         self.purged = GTIDSet()
         self.relay: list[Transaction] = []
         self.unsynced: list[Transaction] = []  # received, but lost if the host loses power
+        self.tear: int | None = None  # the applier can read only so many more transactions of the relay log
         self.received_set = GTIDSet()
         self.channel: Mysqld | None = None
         self.locked: set[str] = set()
@@ -113,10 +116,12 @@ class Mysqld:
         self.killed_running = 0  # those of them whose client is gone
         self.source_enabled, self.wait_for = False, 0
         self.acknowledging = False
+        self.from_memory = False  # it does not sync each event, although it acknowledges
         self.receiver = ReceiverState.OFF
         self.receiver_error = 0
         self.heard_at: float | None = None
         self.applier_running = False
+        self.applier_error = 0
         self.dump: Dump | None = None
         self.readers: dict[str, Reader] = {}  # the outsiders that are connected
         self.gone: frozenset[str] = frozenset()
@@ -132,16 +137,21 @@ class Mysqld:
             self._execute(commit.transaction)
         self.waiting = []
 
-    def lose_power(self, keep: int) -> None:
+    def lose_power(self, keep: int, *, tears: bool = False) -> None:
         """Kill it and lose unsynced data.
 
-        Only the first `keep` received but unsynced transactions remain."""
+        Only the first `keep` received but unsynced transactions remain, and the applied ones: the binary log is synced.
+        `tears`: if the receiver was writing, the relay log ends in half an event. The applier cannot get past it."""
+        was_writing = bool(self.unsynced) or (self.alive and self.dump is not None)
         self.kill()
+        self.boot += 1
         for transaction in self.unsynced[keep:]:
             if transaction in self.relay:
                 self.relay.remove(transaction)
             self.received_set -= transaction.gtids
         self.unsynced = []
+        if tears and was_writing and self.tear is None:
+            self.tear = len(self.relay)
 
     def lose_writes(self, count: int) -> None:
         """Lose the last writes, although the disk had confirmed them."""
@@ -159,11 +169,15 @@ class Mysqld:
     def writable(self) -> bool:
         return self.answers and not (self.read_only or self.super_read_only or self.offline)
 
-    def has(self, transaction: Transaction) -> bool:
-        """Whether the transaction is on disk: executed, waiting or in the relay log."""
+    @property
+    def syncs_each_event(self) -> bool:
+        return self.acknowledging and not self.from_memory
+
+    def has(self, transaction: Transaction, *, in_memory: bool = False) -> bool:
+        """Whether the transaction is executed, waiting or in the relay log. `in_memory`: it need not be synced."""
         return (
             self.executed.get(transaction.gtid) == transaction.content
-            or any(t == transaction and t not in self.unsynced for t in self.relay)
+            or (transaction in self.relay and (in_memory or transaction not in self.unsynced))
             or any(c.transaction == transaction for c in self.waiting)
         )
 
@@ -279,7 +293,7 @@ class Mysqld:
             ):
                 continue
             self.relay.append(transaction)
-            if not self.acknowledging:
+            if not self.syncs_each_event:
                 self.unsynced.append(transaction)
             self.received_set |= transaction.gtids
             got = True
@@ -290,12 +304,19 @@ class Mysqld:
         """Apply the next received transaction.
 
         If semi-sync source is on, wait for acknowledgements."""
-        if not self.answers or not self.applier_running or not self.relay:
+        if not self.answers or not self.applier_running:
+            return
+        if self.tear == 0:
+            self.applier_running, self.applier_error = False, UNREADABLE
+            return
+        if not self.relay:
             return
         transaction = self.relay[0]
         if any(c.transaction.gtid == transaction.gtid for c in self.waiting):
             return
         self.relay.pop(0)
+        if self.tear is not None:
+            self.tear -= 1
         if transaction.gtid not in self.executed:
             self.log(transaction, client=False)
 
@@ -303,14 +324,26 @@ class Mysqld:
 
     def stop_receiver(self) -> None:
         self.receiver, self.dump = ReceiverState.OFF, None
+
+    def sync_relay_log(self) -> None:
         self.unsynced = []
+
+    def start_applier(self) -> None:
+        self.applier_running, self.applier_error = self.channel is not None, 0
+
+    def discard_relay_log(self) -> None:
+        self.relay, self.applier_running, self.receiver_error = [], False, 0
+        self._lose_relay_log("discarded")
 
     def start_receiver(self) -> None:
         if self.channel is not None and self.receiver is ReceiverState.OFF:
             self.receiver, self.receiver_error = ReceiverState.CONNECTING, 0
 
-    def point_to(self, source: Mysqld) -> None:
-        self._lose_relay_log("repointed")
+    def point_to(self, source: Mysqld, *, keeps_relay_log: bool = False) -> None:
+        if keeps_relay_log:
+            self.stop_receiver()
+        else:
+            self._lose_relay_log("repointed")
         self.channel = source
         self.receiver_error = 0
 
@@ -322,7 +355,7 @@ class Mysqld:
         if self.relay:
             raise Violation("R5", f"{self.name} {how} with {len(self.relay)} unapplied transactions")
         self.stop_receiver()
-        self.received_set = GTIDSet()
+        self.received_set, self.unsynced, self.tear, self.applier_error = GTIDSet(), [], None, 0
 
     def set_acknowledging(self, on: bool) -> None:
         """Set the flag.
@@ -330,7 +363,9 @@ class Mysqld:
         It is read only when the receiver connects, so a running receiver is restarted."""
         running = self.receiver is not ReceiverState.OFF
         self.stop_receiver()
-        self.acknowledging = on
+        self.acknowledging, self.from_memory = on, False
+        if on:
+            self.sync_relay_log()
         if running:
             self.start_receiver()
 
@@ -374,7 +409,7 @@ class Mysqld:
         self.kill()
         self.binlog, self.executed, self.executed_set = [], {}, GTIDSet()
         self.purged, self.received_set, self.relay, self.channel = GTIDSet(), GTIDSet(), [], None
-        self.unsynced = []
+        self.unsynced, self.tear = [], None
         if renew_uuid:
             self.renew_uuid()
 
@@ -412,7 +447,7 @@ class Mysqld:
             ),
             readers=tuple(self.readers.values()),
             donates=donates,
-            relay_log_synced=self.acknowledging,
+            relay_log_synced=self.syncs_each_event,
         )
 
     def _channel(self, now: float) -> Channel | None:
@@ -425,6 +460,7 @@ class Mysqld:
             source_uuid="",
             receiver=self.receiver,
             applier_running=self.applier_running,
+            applier_error_code=self.applier_error,
             receiver_error_code=self.receiver_error,
             receiver_error="the source purged required binary logs" if self.receiver_error == REFUSED else "",
             apply_lag_seconds=0.0 if not self.relay else None,

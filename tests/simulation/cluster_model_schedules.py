@@ -2,32 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from raftctl.cluster.commands import AbortSwitchover, BeginSwitchover, Promote, Proof
 from raftctl.cluster.state import Phase
 from tests.simulation import cluster_model_mutations as m
-from tests.simulation.cluster_model_faults import only
+from tests.simulation import cluster_model_power_mutations as r13
+from tests.simulation import cluster_model_power_schedules as power
+from tests.simulation.cluster_model_faults import STEADY_POWER, only
+from tests.simulation.cluster_model_waiting import steady, ticks, until
 from tests.simulation.cluster_model_world import Rules, Script, World
 
 LONG = 1e9
-
-
-def _until(world: World, condition: Callable[[], bool], *, ticks_max: int = 400) -> Iterator[None]:
-    for _ in range(ticks_max):
-        if condition():
-            return
-        yield
-    raise AssertionError(f"not reached at {world.now}: {world.unhealed()}")
-
-
-def _steady(world: World) -> Iterator[None]:
-    yield from _until(world, lambda: world.state.phase is Phase.STEADY and world.mysqlds[world.state.primary].writable)
-
-
-def _for(ticks: int) -> Iterator[None]:
-    yield from iter([None] * ticks)
 
 
 def sole_acker_falls_silent(others_rate: float) -> Script:
@@ -36,13 +23,13 @@ def sole_acker_falls_silent(others_rate: float) -> Script:
     Its mysqld continues, and the other replicas are behind."""
 
     def script(world: World) -> Iterator[None]:
-        yield from _steady(world)
-        yield from _for(12)
+        yield from steady(world)
+        yield from ticks(12)
         for name in world.mysqlds:
             world.receive_rate[name] = others_rate
         world.receive_rate["db2"] = 1.0
         world.controllers["db2"].paused_until = LONG
-        yield from _for(80)
+        yield from ticks(80)
 
     return script
 
@@ -52,25 +39,25 @@ def removed_numbers_come_back(world: World) -> Iterator[None]:
 
     No other member has them, and db1 is primary again. Nobody else writes meanwhile: db1's CLONE data are in no binary
     log, so db5 would have to be rebuilt."""
-    yield from _steady(world)
-    yield from _for(12)
+    yield from steady(world)
+    yield from ticks(12)
     world.receive_rate |= dict.fromkeys(("db2", "db3", "db4"), 0.0)
     world.receive_rate["db5"] = 1.0
-    yield from _for(12)
+    yield from ticks(12)
     world.cut |= {frozenset((n, "db5")) for n in world.mysqlds if n != "db5"}
     world.mysqlds["db1"].kill()
     world.writes = False
-    yield from _until(world, lambda: world.state.primary not in ("", "db1") and world.state.phase is Phase.STEADY)
+    yield from until(world, lambda: world.state.primary not in ("", "db1") and world.state.phase is Phase.STEADY)
     world.receive_rate |= dict.fromkeys(world.mysqlds, 0.9)
     world.mysqlds["db1"].start()
-    yield from _until(world, lambda: "db1" in world.state.sync_set)
-    yield from _for(4)
+    yield from until(world, lambda: "db1" in world.state.sync_set)
+    yield from ticks(4)
     while world.state.primary != "db1":
         if world.state.phase is Phase.STEADY:
             world.propose(BeginSwitchover(based_on=world.state.version, target="db1"))
-        yield from _for(20)
+        yield from ticks(20)
     world.writes = True
-    yield from _for(40)
+    yield from ticks(40)
     world.cut.clear()
 
 
@@ -78,8 +65,8 @@ def _stalled_failover(world: World) -> Iterator[None]:
     """Lose the primary's controller but not its mysqld.
 
     Two of five members report fenced, and a third cannot."""
-    yield from _steady(world)
-    yield from _for(8)
+    yield from steady(world)
+    yield from ticks(8)
     world.controllers["db1"].paused_until = LONG
     while world.state.phase is not Phase.FAILOVER:
         world.mysqlds["db2"].stop_receiver()
@@ -92,14 +79,14 @@ def _stalled_failover(world: World) -> Iterator[None]:
 def statement_lands_after_the_promise(world: World) -> Iterator[None]:
     """Tell replicas to receive again exactly when the failover begins."""
     yield from _stalled_failover(world)
-    yield from _for(40)
+    yield from ticks(40)
 
 
 def controller_restarts_after_the_promise(world: World) -> Iterator[None]:
     """Restart a controller: it replays states in which its replica had to receive."""
     yield from _stalled_failover(world)
     for _ in range(10):
-        yield from _for(8)
+        yield from ticks(8)
         for name in ("db2", "db5"):
             world.controllers[name].kill()
             world.controllers[name].start()
@@ -107,30 +94,30 @@ def controller_restarts_after_the_promise(world: World) -> Iterator[None]:
 
 def replica_lacks_required_gtids(world: World) -> Iterator[None]:
     """Promote db2 with transactions that db3 lacks, and kill it before db3 has them."""
-    yield from _steady(world)
+    yield from steady(world)
     world.receive_rate["db3"] = 0.0
-    yield from _for(20)
+    yield from ticks(20)
     world.mysqlds["db1"].kill()
-    yield from _until(world, lambda: world.state.primary == "db2" and world.mysqlds["db2"].writable)
+    yield from until(world, lambda: world.state.primary == "db2" and world.mysqlds["db2"].writable)
     world.mysqlds["db2"].kill()
-    yield from _for(60)
+    yield from ticks(60)
 
 
 def the_acker_is_cut_off(world: World) -> Iterator[None]:
     """Isolate db2, which alone has what db1 acknowledged, and kill db1's mysqld."""
-    yield from _steady(world)
+    yield from steady(world)
     world.receive_rate["db3"] = 0.0
-    yield from _for(20)
+    yield from ticks(20)
     world.cut |= {frozenset(("db1", "db2")), frozenset(("db2", "db3"))}
     world.mysqlds["db1"].kill()
-    yield from _for(60)
+    yield from ticks(60)
 
 
 def promotion_of_an_aborted_switchover(world: World) -> Iterator[None]:
     """Deliver the Promote of a cancelled switchover during the next switchover."""
-    yield from _steady(world)
-    yield from _for(8)
-    yield from _until(world, lambda: world.state.phase is Phase.STEADY)
+    yield from steady(world)
+    yield from ticks(8)
+    yield from until(world, lambda: world.state.phase is Phase.STEADY)
     version = world.state.version
     promote = Promote(
         based_on=version + 1,
@@ -145,48 +132,48 @@ def promotion_of_an_aborted_switchover(world: World) -> Iterator[None]:
     world.commit(BeginSwitchover(based_on=version, target="db2"))
     world.commit(AbortSwitchover(based_on=version + 1, why="taken back"))
     world.receive_rate |= {"db2": 0.0, "db3": 1.0}
-    yield from _steady(world)
-    yield from _for(12)
+    yield from steady(world)
+    yield from ticks(12)
     world.commit(BeginSwitchover(based_on=world.state.version, target="db2"))
     world.commit(promote)
-    yield from _for(20)
+    yield from ticks(20)
 
 
 def lowered_and_raised(world: World) -> Iterator[None]:
     """With `available`: kill both replicas' mysqlds, until S is only the primary.
 
     They return, one far behind."""
-    yield from _steady(world)
+    yield from steady(world)
     replicas = [m for m in world.mysqlds if m != world.state.primary]
     for name in replicas:
         world.mysqlds[name].kill()
-    yield from _until(world, lambda: world.state.required_acks == 0)
-    yield from _for(20)
+    yield from until(world, lambda: world.state.required_acks == 0)
+    yield from ticks(20)
     for name in replicas:
         world.receive_rate[name] = 0.3
         world.mysqlds[name].start()
-    yield from _until(world, lambda: world.state.required_acks == 1)
+    yield from until(world, lambda: world.state.required_acks == 1)
 
 
 def raised_on_what_is_unsynced(world: World) -> Iterator[None]:
     """With `available`: let a replica return that has received but not synced all.
 
     It has not applied it either. Its controller hangs before the replica starts to acknowledge, and so to sync."""
-    yield from _steady(world)
+    yield from steady(world)
     replicas = [m for m in world.mysqlds if m != world.state.primary]
     for name in replicas:
         world.mysqlds[name].kill()
-    yield from _until(world, lambda: world.state.required_acks == 0)
-    yield from _for(20)
+    yield from until(world, lambda: world.state.required_acks == 0)
+    yield from ticks(20)
     back = replicas[0]
     world.mysqlds[back].start()
-    yield from _until(world, lambda: world.mysqlds[back].dump is not None)
+    yield from until(world, lambda: world.mysqlds[back].dump is not None)
     world.apply_rate[back] = 0.0
-    yield from _until(world, lambda: bool(world.mysqlds[back].unsynced))
+    yield from until(world, lambda: bool(world.mysqlds[back].unsynced))
     world.writes = False
-    yield from _until(world, lambda: world.state.source_acks == 1)
+    yield from until(world, lambda: world.state.source_acks == 1)
     world.controllers[back].paused_until = world.now + 5.0
-    yield from _for(24)
+    yield from ticks(24)
     world.apply_rate[back] = 1.0
 
 
@@ -194,46 +181,46 @@ def lone_primary_dies(world: World) -> Iterator[None]:
     """With `available`: kill the only member that holds everything.
 
     Other members are already back in S."""
-    yield from _steady(world)
+    yield from steady(world)
     primary = world.state.primary
     replicas = [m for m in world.mysqlds if m != primary]
     for name in replicas:
         world.mysqlds[name].kill()
-    yield from _until(world, lambda: world.state.required_acks == 0)
-    yield from _for(20)
+    yield from until(world, lambda: world.state.required_acks == 0)
+    yield from ticks(20)
     for name in replicas:
         world.mysqlds[name].start()
-    yield from _until(world, lambda: len(world.state.sync_set) > 1)
+    yield from until(world, lambda: len(world.state.sync_set) > 1)
     world.receive_rate |= dict.fromkeys(replicas, 0.0)
-    yield from _for(4)
+    yield from ticks(4)
     world.mysqlds[primary].kill()
-    yield from _for(60)
+    yield from ticks(60)
 
 
 def primary_returns_without_its_last_writes(world: World) -> Iterator[None]:
     """Kill every mysqld. Only db3 has all that was acknowledged, and its controller is the last to report."""
-    yield from _steady(world)
-    yield from _for(12)
+    yield from steady(world)
+    yield from ticks(12)
     db1, db2, db3 = world.mysqlds.values()
-    yield from _until(world, lambda: len(db2.executed) > 10)
+    yield from until(world, lambda: len(db2.executed) > 10)
     world.receive_rate["db2"] = 0.0
-    yield from _for(12)
+    yield from ticks(12)
     for mysqld in (db1, db2, db3):
         mysqld.kill()
     db1.lose_writes(len(db1.executed) - len(db2.executed) + 3)
     for mysqld in (db1, db2, db3):
         mysqld.start()
-    yield from _until(world, lambda: world.state.phase is Phase.FAILOVER)
+    yield from until(world, lambda: world.state.phase is Phase.FAILOVER)
     world.controllers["db3"].paused_until = world.now + 2.0
-    yield from _for(20)
+    yield from ticks(20)
 
 
 def controller_restarts_beside_stopped_receivers(world: World) -> Iterator[None]:
     """Stop replication everywhere, and restart the primary's controller.
 
     The restart takes a second, as usual."""
-    yield from _steady(world)
-    yield from _for(44)
+    yield from steady(world)
+    yield from ticks(44)
     primary = world.state.primary
     world.controllers[primary].kill()
     for _ in range(4):
@@ -241,34 +228,34 @@ def controller_restarts_beside_stopped_receivers(world: World) -> Iterator[None]
             world.mysqlds[name].stop_receiver()
         yield
     world.controllers[primary].start()
-    yield from _for(20)
+    yield from ticks(20)
 
 
 def controller_restarts_slowly(world: World) -> Iterator[None]:
     """Restart the primary's controller. That takes longer than an election timeout."""
-    yield from _steady(world)
-    yield from _for(44)
+    yield from steady(world)
+    yield from ticks(44)
     primary = world.state.primary
     world.controllers[primary].kill()
-    yield from _for(6)
+    yield from ticks(6)
     world.controllers[primary].start()
-    yield from _for(20)
+    yield from ticks(20)
 
 
 def all_controllers_restart(world: World) -> Iterator[None]:
     """Restart all controllers. The primary's takes longest."""
-    yield from _steady(world)
-    yield from _for(44)
+    yield from steady(world)
+    yield from ticks(44)
     primary = world.state.primary
     for controller in world.controllers.values():
         controller.kill()
-    yield from _for(4)
+    yield from ticks(4)
     for name, controller in world.controllers.items():
         if name != primary:
             controller.start()
-    yield from _for(12)
+    yield from ticks(12)
     world.controllers[primary].start()
-    yield from _for(20)
+    yield from ticks(20)
 
 
 class Mutation(NamedTuple):
@@ -287,7 +274,7 @@ class Mutation(NamedTuple):
 
 
 def _mutation(rules: type[Rules], *checks: str, script: Script | None = None, **focus: Any) -> Mutation:
-    return Mutation(rules, frozenset(checks), focus, script)
+    return Mutation(rules, frozenset(checks), STEADY_POWER | focus, script)
 
 
 _THREE: dict[str, Any] = {"members": 3, "acks": 1}
@@ -301,6 +288,8 @@ _CALM: dict[str, Any] = {
     "proposal_delay_max": 0.0,
     "controller_steps": 4,
 }
+MEMORY: dict[str, Any] = _THREE | _CALM | {"acknowledge_from": "memory"}
+DISK: dict[str, Any] = _THREE | _CALM | {"acknowledge_from": "disk"}
 
 MUTATIONS = (
     _mutation(
@@ -375,4 +364,14 @@ MUTATIONS = (
     _mutation(m.SameUuidAfterRebuild, "divergence", "lost-write", script=removed_numbers_come_back, **_FIVE, **_CALM),
     _mutation(m.NoComparison, "liveness", "divergence", **_THREE, receive_rate=0.1, weights=only(kill_primary=4)),
     _mutation(m.NeverNudges, "liveness", **_THREE, ack_delay_rate=0.8, weights=only(stop_receiver=4)),
+    _mutation(r13.TrustsWhoForgot, "lost-write", script=power.acker_and_primary_lose_power, **MEMORY),
+    _mutation(r13.TrustsWhoForgotLate, "lost-write", script=power.acker_loses_power_in_a_failover, **MEMORY),
+    _mutation(r13.NoMark, "ack-set", script=power.acker_and_primary_lose_power, **MEMORY),
+    _mutation(r13.UnmarksUnsynced, "ack-set", script=power.power_fails_after_a_change_to_disk, **MEMORY),
+    _mutation(r13.CaughtUpUnasked, "ack-set", script=power.acker_refills_twice, **MEMORY),
+    _mutation(r13.CaughtUpByOldAnswer, "ack-set", script=power.acker_refills_twice, **MEMORY),
+    _mutation(r13.CaughtUpWithoutWaiting, "ack-set", script=power.acker_refills_slowly, **(MEMORY | {"acks": 2})),
+    _mutation(r13.DiscardsInSyncSet, "ack-set", script=power.applier_reaches_the_tear, **DISK),
+    _mutation(r13.SwitchoverUnsynced, "liveness", script=power.blackout_after_a_switchover, **MEMORY),
+    _mutation(r13.FencedUnsynced, "liveness", script=power.blackout_after_a_failover, **MEMORY),
 )

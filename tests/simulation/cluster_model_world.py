@@ -14,12 +14,15 @@ import random
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+import msgspec
+
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
+from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.planner import actions as do
 from raftctl.planner import semi_sync
 from raftctl.planner.actions import Action
@@ -27,6 +30,7 @@ from raftctl.planner.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
+from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
 from tests.simulation.cluster_model_controller import Controller
@@ -51,6 +55,9 @@ class Rules:
     open_is_verified = True
     rebuild_renews_uuid = True
     locks_accounts = True
+    writes_mark = True
+    syncs_before_unmarking = True
+    syncs_when_fenced = True
 
     def apply(self, state: ClusterState, command: c.AnyCommand, index: int) -> ClusterState:
         return apply(state, command, index)[0]
@@ -63,6 +70,10 @@ class Rules:
 
     def promised_epoch(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int:
         return promised_epoch(state, me, seen, context)
+
+    def answer(self, seen: MySQLObservation) -> GTIDSet:
+        """Return what a primary answers to AskPrimary."""
+        return holdings(seen)
 
     needs_lease = True
     describe = staticmethod(semi_sync.describe)
@@ -79,7 +90,8 @@ class World:
 
     def __init__(self, seed: int, *, rules: Rules | None = None, focus: Mapping[str, Any] | None = None) -> None:
         self.rng = random.Random(seed)
-        self.config = dataclasses.replace(Config.drawn(self.rng), **(focus or {}))
+        self.power_rng = random.Random(f"power {seed}")  # its own, so that a seed's other faults do not depend on it
+        self.config = dataclasses.replace(Config.drawn(self.rng, self.power_rng), **(focus or {}))
         self.rules = rules or Rules()
         self.now = 0.0
         self.lines: list[str] | None = None
@@ -90,7 +102,7 @@ class World:
         self.controllers: dict[str, Controller] = {}
         self.controllers = {n: Controller(n, self, self.rng) for n in names}
         self.cut: set[frozenset[str]] = set()
-        self.apply_rate = dict.fromkeys(names, 1.0)
+        self.apply_rate = dict.fromkeys(names, self.config.apply_rate)
         self.receive_rate = dict.fromkeys(names, self.config.receive_rate)
         self.leader = ""
         self._leaderless_until = 0.0
@@ -123,6 +135,7 @@ class World:
                 settings=Settings(
                     durability="async" if self.config.acks == 0 else str(self.config.acks),
                     durability_policy="available" if self.config.available else "strict",
+                    acknowledge_from=self.config.acknowledge_from,
                 ),
                 primary=names[0],
                 required_gtids=GTIDSet(),
@@ -208,6 +221,14 @@ class World:
     def propose(self, command: c.AnyCommand) -> None:
         self._pending.append((self.now, command))
 
+    def acknowledge_from(self, where: str) -> None:
+        """Propose to change the setting. The model's members all know the newest cluster version."""
+        state = self.state
+        if state.cluster_version < CLUSTER_VERSION:
+            self.propose(c.RaiseVersion(version=CLUSTER_VERSION, program="model"))
+        settings = msgspec.structs.replace(state.settings, acknowledge_from=where)
+        self.propose(c.ChangeSettings(replaces=state.settings_number, settings=settings))
+
     def _request(self, controller: Controller) -> c.AnyCommand | None:
         target = self.rng.choice(("", *self.mysqlds))
         ask = request_switchover if self.rng.random() < 0.8 else request_failover
@@ -269,8 +290,7 @@ class World:
         mysqld = self.mysqlds[primary]
         if not mysqld.answers or not self.reachable(me, primary):
             return None
-        seen = self.observe(mysqld)
-        return seen.gtid_owned | seen.gtid_executed
+        return self.rules.answer(self.observe(mysqld))
 
     def observe(self, mysqld: Mysqld) -> MySQLObservation:
         dumps = [m.dump for m in self.mysqlds.values() if m.dump is not None]
@@ -286,11 +306,15 @@ class World:
             case do.StartReceiver():
                 mysqld.start_receiver()
             case do.StartApplier():
-                mysqld.applier_running = mysqld.channel is not None
+                mysqld.start_applier()
             case do.ForgetSource():
                 mysqld.forget_source()
-            case do.PointTo(primary):
-                mysqld.point_to(self.mysqlds[primary])
+            case do.PointTo(primary, keeps_relay_log):
+                mysqld.point_to(self.mysqlds[primary], keeps_relay_log=keeps_relay_log)
+            case do.DiscardRelayLog():
+                mysqld.discard_relay_log()
+            case do.SyncRelayLog(each_event):
+                mysqld.from_memory = not each_event
             case do.SetAcknowledging(on):
                 mysqld.set_acknowledging(on)
             case do.BecomeSource(acks):
@@ -323,12 +347,23 @@ class World:
             case do.Rebuild(donor):
                 mysqld.wipe(renew_uuid=self.rules.rebuild_renews_uuid)
                 self.cloning[mysqld.name] = (self.now + self.rng.choice((0.5, 3.0)), donor)
-            case do.WaitApplied() | do.AskPrimary() | do.KeepAccounts() | do.CheckAccounts():
+            case do.WaitApplied() | do.AskPrimary() | do.CaughtUp() | do.KeepAccounts() | do.CheckAccounts():
                 pass
             case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() | do.EndQueries() | do.KeepSettings():
                 pass  # the model has no such locks and settings
             case _:
                 raise AssertionError(action)
+
+    def cut_power(self, name: str, *, keep: int = 0, tears: bool = False) -> None:
+        """End the host's mysqld and controller, as in `Mysqld.lose_power`."""
+        self.trace(lambda: f"FAULT {name} loses power and {len(self.mysqlds[name].unsynced[keep:])} transactions")
+        self.mysqlds[name].lose_power(keep, tears=tears)
+        self.controllers[name].kill()
+
+    def boot(self, name: str) -> None:
+        self.controllers[name].start()
+        if name not in self.cloning:
+            self.mysqlds[name].start()
 
     def lock_accounts(self, mysqld: Mysqld, members: tuple[str, ...]) -> None:
         if self.rules.locks_accounts:
@@ -461,18 +496,20 @@ class World:
             raise Violation("promise", f"{mysqld.name} reported quiet for {state.epoch} and logs {transaction}")
 
     def check_acknowledged_held(self) -> None:
-        """Check rule R6.
+        """Check rules R6 and R13.
 
-        Acknowledged writes must be in the required GTIDs, or on at least k members of S besides the primary."""
+        Acknowledged writes must be in the required GTIDs, or on at least k members of S besides the primary. A member
+        that has forgotten counts, because no failover relies on it. Memory counts only where a mark is on disk."""
         state = self.state
         if not self.config.acks:
             return
         self._not_yet_required = [t for t in self._not_yet_required if not state.required_gtids.has(*t.gtid)]
-        replicas = [self.mysqlds[m] for m in state.sync_set if m != (state.primary or state.previous_primary)]
+        replicas = [m for m in state.sync_set if m != (state.primary or state.previous_primary)]
+        marks = [self.controllers[m].mark for m in replicas]
         for transaction in self._not_yet_required:
-            holders = sum(1 for m in replicas if m.has(transaction))
+            holders = sum(1 for mark in marks if mark.answers_for(transaction))
             if holders < state.required_acks:
-                raise Violation("ack-set", f"{transaction} is on {holders} of {[m.name for m in replicas]}")
+                raise Violation("ack-set", f"{transaction} is on {holders} of {replicas}")
 
     # --- a run ----------------------------------------------------------------------------------------
 
@@ -498,8 +535,20 @@ class World:
             if not self.writes and self.unhealed() == "":
                 break
         else:
+            if self._is_stuck_at_a_tear():
+                return
             raise Violation("liveness", self.unhealed())
         self._check_same_data()
+
+    def _is_stuck_at_a_tear(self) -> bool:
+        """Whether the primary can never apply its relay log, and no member can take over without a CLONE from it.
+
+        A real old primary cuts its unacknowledged transactions off (rule R9) and takes over. The model's cannot."""
+        state, primary = self.state, self.mysqlds.get(self.state.primary)
+        if primary is None or primary.tear != 0 or not primary.relay:
+            return False
+        complete = [self.mysqlds[m] for m in state.data_members if state.required_gtids <= self.mysqlds[m].executed_set]
+        return bool(complete) and not any(m.executed_set <= state.required_gtids for m in complete)
 
     def unhealed(self) -> str:
         """Return what is still wrong, "" if the cluster is healthy."""
@@ -517,6 +566,18 @@ class World:
                 return f"{m.name} does not replicate from {primary.name}"
             if m.executed_set != primary.executed_set or m.waiting or m.running:
                 return f"{m.name} differs from {primary.name}"
+        return self._wrongly_marked()
+
+    def _wrongly_marked(self) -> str:
+        """Name a member that has still forgotten, has a torn relay log, or does not follow `acknowledge_from`."""
+        state = self.state
+        for name in state.members:
+            mysqld, mark = self.mysqlds[name], self.controllers[name].mark
+            if mark.forgot or mysqld.tear is not None:
+                return f"{name} has not recovered from its loss of power"
+            wanted = name != state.primary and state.settings.acknowledge_from == "memory"
+            if (mysqld.acknowledging or name == state.primary) and not mark.exists == mysqld.from_memory == wanted:
+                return f"{name}: marked={mark.exists}, from_memory={mysqld.from_memory}, wanted={wanted}"
         return ""
 
     def _check_same_data(self) -> None:

@@ -2,10 +2,10 @@
 
 The decisions are the production code.
 
-It covers changes of the sync set and of k, acknowledgements, crashes and failovers. A server is only a few fields. The
-random model (`cluster_model_world`) covers the rest: applying received transactions, reordered messages, abandoned
-statements, loss of power, time. All delays are as bad as possible: a member that takes no step is slow, a lease never
-ends, and every waiting time is over at once.
+It covers changes of the sync set and of k, acknowledgements, crashes, power cuts and failovers. A server is only a few
+fields. The random model (`cluster_model_world`) covers the rest: torn relay logs, reordered messages, abandoned
+statements, time. All delays are as bad as possible: a member that takes no step is slow, a lease never ends, and every
+waiting time is over at once.
 
 A state is a tuple of small values, so that equal states are recognized. `Tables` stores decisions and observations once
 and gives each a number.
@@ -43,6 +43,7 @@ UUIDS = tuple(f"{i:08x}-0000-0000-0000-000000000001" for i in range(1, 4))
 NOBODY = -1
 LONG = 1e6
 STEPS_MAX = 8
+UNMARKED, MARKED, FORGOT = range(3)
 _T = TypeVar("_T")
 
 
@@ -51,7 +52,7 @@ class Server(NamedTuple):
 
     Sets of transactions and of members are bit masks.
 
-    `received`: transactions that were replicated or written here. All are executed, except those in `waiting`.
+    `has`: transactions that were replicated or written here. All are executed, except those in `waiting` and `relay`.
     `waiting`: this source's transactions without enough acknowledgements, each with the members that gave one.
     `state`: the old cluster state on which an unreachable controller acts, NOBODY if it has the newest one."""
 
@@ -66,6 +67,11 @@ class Server(NamedTuple):
     receiving: bool = False
     purged: bool = False  # the source has purged binary logs that this server needs
     acknowledges: bool = False
+    relay: int = 0  # received, but not applied
+    unsynced: int = 0  # the part of `relay` that a loss of power may take
+    from_memory: bool = False  # it does not sync each event, although it acknowledges
+    mark: int = UNMARKED  # rule R13
+    knows_login: bool = True
     proofs: int = 0  # what the controller has proven, as a number in `Tables`; 0: nothing
     state: int = NOBODY
 
@@ -75,7 +81,8 @@ class Model(NamedTuple):
 
     `heard` and `first` are numbers of reports. `fresh`: whether each report was made on the newest state.
     `acknowledged`: the transactions that clients know to be committed. `opened`: the newest epoch that became writable.
-    `epochs`: each server's own epoch. `crashes`, `writes`, `silences` and `wishes`: how many may still happen."""
+    `epochs`: each server's own epoch. `crashes`, `cuts`, `writes`, `silences` and `wishes`: how many may still happen.
+    `lags`: to apply is a step of its own. That only matters for power cuts, and multiplies the states."""
 
     state: int
     servers: tuple[Server, ...]
@@ -91,6 +98,8 @@ class Model(NamedTuple):
     writes: int
     silences: int
     wishes: int
+    cuts: int
+    lags: bool
 
 
 @dataclasses.dataclass
@@ -107,6 +116,7 @@ class Tables:
     _decided: dict[object, AnyCommand | None] = dataclasses.field(default_factory=dict)
     _applied: dict[object, int] = dataclasses.field(default_factory=dict)
     _looked: dict[object, tuple[int, LocalPlan]] = dataclasses.field(default_factory=dict)
+    _answers: dict[Server, GTIDSet] = dataclasses.field(default_factory=dict)
 
     def number_of(self, state: ClusterState) -> int:
         """Return the number of a state, ignoring its version and history."""
@@ -123,6 +133,7 @@ class Tables:
             ),
             *(state.sync_set, state.required_acks, state.source_acks, state.locked, state.failover_cause),
             *(state.settings.durability, state.settings.durability_policy, tuple(state.rebuilds.items())),
+            state.settings.acknowledge_from,
             *sorted((member, str(held)) for member, held in state.held.items()),
         )
         number = self._state_numbers.setdefault(key, len(self.states))
@@ -158,6 +169,12 @@ class Tables:
             self._applied[key] = self.number_of(self.rules.apply(self.states[state], command, 1))
         return self._applied[key]
 
+    def answer(self, primary: Server) -> GTIDSet:
+        """Return the answer to AskPrimary. The server looks like the first one, whose UUID all transactions have."""
+        if primary not in self._answers:
+            self._answers[primary] = self.rules.answer(observation(0, primary, 0))
+        return self._answers[primary]
+
     def view(self, model: Model) -> ClusterView:
         """Return the leader's view.
 
@@ -184,15 +201,18 @@ class Tables:
 
     def _look(self, number: int, me: int, server: Server, clients: int) -> tuple[int, LocalPlan]:
         state, name = self.states[number], NAMES[me]
+        mark = {"unsynced": server.mark != UNMARKED, "forgot": server.mark == FORGOT}
         if not server.alive:
-            report = MemberReport(name, 1, state.version, state.epoch, mysql=MySQLFacts(MySQLState.DOWN))
-            return self.report_number(report, (me, number, None)), LocalPlan()
+            report = MemberReport(name, 1, state.version, state.epoch, mysql=MySQLFacts(MySQLState.DOWN), **mark)
+            return self.report_number(report, (me, number, server.mark)), LocalPlan()
         seen = observation(me, server, clients)
         context = LocalContext(
             confirmed=True,
             lease_valid=True,
             proofs=replace(self.proofs[server.proofs].in_epoch(state.epoch), accounts=state.accounts),
             commits_stalled=bool(server.waiting),
+            password_in_use=server.knows_login,
+            **mark,
         )
         plan = self.rules.decide_local(state, name, seen, context)
         fenced = self.rules.promised_epoch(state, name, seen, context)
@@ -208,6 +228,7 @@ class Tables:
             mysql=MySQLFacts(
                 local.describe(state, name, seen), seen, errant=plan.errant, needs_rebuild=plan.needs_rebuild
             ),
+            **mark,
         )
         return self.report_number(report, (me, number, server, clients)), plan
 
@@ -249,9 +270,9 @@ def observation(me: int, server: Server, clients: int) -> MySQLObservation:
         super_read_only=not server.writable,
         offline_mode=False,
         gtid_owned=gtids(owned),
-        gtid_executed=gtids(server.has & ~owned),
+        gtid_executed=gtids(server.has & ~owned & ~server.relay),
         gtid_purged=GTIDSet(),
-        gtid_received=GTIDSet(),
+        gtid_received=gtids(server.relay),
         channel=channel,
         semi_sync=SemiSync(
             source_enabled=server.waits_for > 0,
@@ -262,7 +283,7 @@ def observation(me: int, server: Server, clients: int) -> MySQLObservation:
             replica_enabled=server.acknowledges,
             replica_status=server.acknowledges and server.receiving,
         ),
-        relay_log_synced=server.acknowledges,
+        relay_log_synced=server.acknowledges and not server.from_memory,
     )
 
 
@@ -272,10 +293,11 @@ def observation(me: int, server: Server, clients: int) -> MySQLObservation:
 def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
     """Yield everything that can happen next. Raises Violation."""
     for i, server in enumerate(model.servers):
-        yield f"{NAMES[i]} looks and acts", controller_steps(model, tables, i)
+        stepped = controller_steps(model, tables, i)
+        yield f"{NAMES[i]} looks and acts", stepped
         if i != model.silent:
             yield f"{NAMES[i]} looks", controller_steps(model, tables, i, acts=False)
-        yield f"{NAMES[i]} takes all its steps", all_steps(model, tables, i)
+        yield f"{NAMES[i]} takes all its steps", model if stepped == model else further_steps(stepped, tables, i)
         if server.alive and server.writable and model.writes:
             yield f"a client writes to {NAMES[i]}", written(model, tables, i)
         if server.alive and server.receiving:
@@ -286,6 +308,12 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
             yield f"{NAMES[i]} starts again", restarted(model, i)
         elif model.crashes:
             yield f"{NAMES[i]} crashes", crashed(model, i)._replace(crashes=model.crashes - 1)
+        if server.alive and server.relay:
+            yield f"{NAMES[i]} applies", _with(model, i, server._replace(relay=0, unsynced=0))
+        if model.cuts:
+            yield f"{NAMES[i]} loses power", rebooted(model, i, lost=server.unsynced)
+            if server.unsynced:
+                yield f"{NAMES[i]} loses power, but no transaction", rebooted(model, i, lost=0)
     yield "the leader decides", led(model, tables, tables.decide(model))
     if model.wishes:
         wish = request_switchover(tables.states[model.state], tables.view(model), by="ann")
@@ -301,7 +329,7 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
 
 
 def _with(model: Model, index: int, server: Server) -> Model:
-    return model._replace(servers=(*model.servers[:index], server, *model.servers[index + 1 :]))
+    return Model(model.state, _replaced(model.servers, index, server), *model[2:])  # faster than `_replace`
 
 
 def clients_of(model: Model, source: int) -> list[int]:
@@ -339,11 +367,11 @@ def controller_steps(model: Model, tables: Tables, me: int, *, acts: bool = True
     return model
 
 
-def all_steps(model: Model, tables: Tables, me: int) -> Model:
-    """Observe and act until nothing is left to do.
+def further_steps(model: Model, tables: Tables, me: int) -> Model:
+    """After a first step, observe and act until nothing is left to do.
 
     As one step, this reaches distant states with few steps."""
-    for _ in range(STEPS_MAX):
+    for _ in range(STEPS_MAX - 1):
         after = controller_steps(model, tables, me)
         if after == model:
             break
@@ -352,6 +380,8 @@ def all_steps(model: Model, tables: Tables, me: int) -> Model:
 
 
 def _hear(model: Model, tables: Tables, me: int, heard: int) -> Model:
+    if model.fresh[me] and model.heard[me] == heard:
+        return model
     first = model.first[me]
     same = model.fresh[me] and first != NOBODY and proof(tables.reports[first]) == proof(tables.reports[heard])
     return model._replace(
@@ -369,7 +399,7 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
     server, answer = model.servers[me], None
     match action:
         case do.StopReceiver():
-            server = server._replace(receiving=False)
+            server = server._replace(receiving=False, unsynced=0 if tables.rules.syncs_when_fenced else server.unsynced)
         case do.StartReceiver():
             source = model.servers[server.source]
             if source.alive and not server.purged and not source.locked >> me & 1:
@@ -377,14 +407,16 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
         case do.ForgetSource():
             server = server._replace(source=NOBODY, receiving=False)
         case do.PointTo(primary):
-            server = server._replace(source=NAMES.index(primary), receiving=False)
+            server = server._replace(source=NAMES.index(primary), receiving=False, knows_login=True)
+        case do.DiscardRelayLog() | do.SyncRelayLog() | do.CaughtUp() | do.WaitApplied():
+            server = _with_relay_log_changed(server, action, tables.rules)
         case do.AskPrimary(primary):
             asked = model.servers[NAMES.index(primary)]
             if not asked.alive:
                 return model
-            answer = gtids(asked.has)
+            answer = tables.answer(asked)
         case do.SetAcknowledging(on):
-            server = server._replace(acknowledges=on)
+            server = server._replace(acknowledges=on, from_memory=False, unsynced=0 if on else server.unsynced)
         case do.BecomeSource(acks):
             server = server._replace(waits_for=acks)
         case do.SourceOff():
@@ -403,14 +435,32 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
             return crashed(model, me) if server.waiting else _with(model, me, server._replace(writable=False))
         case do.Rebuild(donor):
             source = model.servers[NAMES.index(donor)]
-            if source.alive and not source.waiting:
-                return _with(model, me, Server(has=source.has, state=server.state))
-        case do.StartApplier() | do.WaitApplied() | do.DisableOfflineMode():
+            if source.alive and not source.waiting and not source.relay:
+                return _with(model, me, Server(has=source.has, mark=server.mark, state=server.state))
+        case do.StartApplier() | do.DisableOfflineMode():
             pass
         case _:
             raise AssertionError(action)
     server = server._replace(proofs=tables.done(server.proofs, action, state.epoch, answer))
     return settled(_with(model, me, server), tables, me)
+
+
+def _with_relay_log_changed(server: Server, action: Action, rules: Rules) -> Server:
+    match action:
+        case do.WaitApplied():
+            return server._replace(relay=0, unsynced=0)
+        case do.DiscardRelayLog():
+            kept = server.has & ~server.relay
+            return server._replace(has=kept, relay=0, unsynced=0, receiving=False, knows_login=False)
+        case do.SyncRelayLog(each_event=False):
+            return server._replace(from_memory=True, mark=max(server.mark, MARKED if rules.writes_mark else UNMARKED))
+        case do.SyncRelayLog(each_event=True):
+            mark = FORGOT if server.mark == FORGOT else UNMARKED
+            unsynced = 0 if rules.syncs_before_unmarking else server.unsynced
+            return server._replace(from_memory=False, unsynced=unsynced, mark=mark)
+        case do.CaughtUp():
+            return server._replace(mark=min(server.mark, MARKED))
+    raise AssertionError(action)
 
 
 def locked(model: Model, tables: Tables, me: int, members: int) -> Model:
@@ -429,7 +479,7 @@ def opened(model: Model, me: int, epoch: int) -> Model:
     model = _with(model, me, server._replace(writable=True))._replace(epochs=_replaced(model.epochs, me, epoch))
     if epoch < model.opened:
         return model
-    if missing := model.acknowledged & ~server.has:
+    if missing := model.acknowledged & ~(server.has & ~server.relay):
         raise Violation("lost-write", f"{NAMES[me]} opens in epoch {epoch} without {gtids(missing)}")
     return model._replace(opened=epoch)
 
@@ -444,6 +494,10 @@ def crashed(model: Model, me: int) -> Model:
         source=model.servers[me].source,
         locked=model.servers[me].locked,
         purged=model.servers[me].purged,
+        relay=model.servers[me].relay,
+        unsynced=model.servers[me].unsynced,
+        mark=model.servers[me].mark,
+        knows_login=model.servers[me].knows_login,
         state=model.servers[me].state,
     )
     model = _with(model, me, server)
@@ -455,6 +509,21 @@ def crashed(model: Model, me: int) -> Model:
 
 def restarted(model: Model, me: int) -> Model:
     return _with(model, me, model.servers[me]._replace(alive=True))
+
+
+def rebooted(model: Model, me: int, *, lost: int) -> Model:
+    """Cut the host's power, and start it again. Its new controller confirms the newest state before it acts."""
+    model = crashed(model, me)
+    server = model.servers[me]
+    server = server._replace(
+        alive=True,
+        has=server.has & ~lost,
+        relay=server.relay & ~lost,
+        unsynced=0,
+        mark=UNMARKED if server.mark == UNMARKED else FORGOT,
+        state=NOBODY if server.state == NOBODY else model.state,
+    )
+    return _with(model, me, server)._replace(cuts=model.cuts - 1)
 
 
 def written(model: Model, tables: Tables, me: int) -> Model:
@@ -470,7 +539,11 @@ def received(model: Model, tables: Tables, me: int, *, acknowledges: bool) -> Mo
     source = model.servers[server.source]
     if not source.alive:
         return _with(model, me, server._replace(receiving=False))
-    model = _with(model, me, server._replace(has=server.has | source.has))
+    new = source.has & ~source.relay & ~server.has
+    if model.lags:
+        syncs = server.acknowledges and not server.from_memory
+        server = server._replace(relay=server.relay | new, unsynced=server.unsynced | (0 if syncs else new))
+    model = _with(model, me, server._replace(has=server.has | new))
     if not acknowledges:
         return model
     waiting = tuple((t, ackers | 1 << me) for t, ackers in source.waiting)
@@ -495,15 +568,19 @@ def settled(model: Model, tables: Tables, me: int) -> Model:
 
 
 def check(model: Model, tables: Tables) -> None:
-    """Check rule R6.
+    """Check rules R2, R6 and R13.
 
-    Acknowledged writes must be in the required GTIDs, or on at least k members of S besides the primary."""
+    Acknowledged writes must be on the primary's disk. They must also be in the required GTIDs, or on at least k other
+    members of S. A member that has forgotten counts, because no failover relies on it."""
     state = tables.states[model.state]
     primary = state.primary or state.previous_primary
+    server = model.servers[NAMES.index(primary)]
+    if missing := model.acknowledged & ~(server.has & ~server.unsynced):
+        raise Violation("primary-disk", f"{gtids(missing)} is not on the disk of {primary}")
     replicas = [s for name, s in zip(NAMES, model.servers, strict=False) if name in state.sync_set and name != primary]
     for t in range(model.acknowledged.bit_length()):
         if not model.acknowledged >> t & 1 or state.required_gtids.has(UUIDS[0], t + 1):
             continue
-        holders = sum(1 for s in replicas if s.has >> t & 1)
+        holders = sum(1 for s in replicas if s.has >> t & 1 or s.mark == FORGOT)
         if holders < state.required_acks:
             raise Violation("ack-set", f"{gtids(1 << t)} is on {holders} of {state.sync_set} besides {primary}")

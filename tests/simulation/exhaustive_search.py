@@ -5,6 +5,7 @@ The search is breadth-first."""
 from __future__ import annotations
 
 import dataclasses
+from typing import Any
 
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner.proofs import Proofs
@@ -22,6 +23,7 @@ from tests.simulation.exhaustive_model import (
     led,
     mask_of,
     received,
+    replace,
     restarted,
     successors,
     written,
@@ -29,6 +31,7 @@ from tests.simulation.exhaustive_model import (
 from tests.support.planner_builders import a_state
 
 ROUNDS = 40
+_TO_DISK = "acknowledge_from changes to disk"  # a step that only `Start.after` can take
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True, eq=False)
@@ -39,7 +42,8 @@ class Start:
     `behind`: only db1 has the required GTIDs yet. `outsiders`: members outside S still have their acknowledging flag
     on.
     `purged`: the primary has purged binary logs that the others need; they hold what it has acknowledged since its
-    promotion. `wiped`: the others have no data. `dead`: members that do not run."""
+    promotion. `wiped`: the others have no data. `dead`: members that do not run.
+    `cuts`: how many hosts may lose power. `after`: steps that lead from there to the start, and use up no allowance."""
 
     name: str
     data: int = 3
@@ -54,8 +58,20 @@ class Start:
     purged: bool = False
     wiped: bool = False
     dead: tuple[str, ...] = ()
+    cuts: int = 0
+    after: tuple[str, ...] = ()
 
     def model(self, tables: Tables) -> Model:
+        model = self._steady(tables)
+        allowed = {name: getattr(model, name) for name in ("crashes", "cuts", "writes", "silences", "wishes")}
+        for step in self.after:
+            if step == _TO_DISK:
+                model = model._replace(state=tables.number_of(_from_disk(tables.states[model.state])))
+                continue
+            model = dict(successors(model._replace(**dict.fromkeys(allowed, 1)), tables))[step]._replace(**allowed)
+        return model
+
+    def _steady(self, tables: Tables) -> Model:
         state = a_state(data=self.data, settings=self.settings, required_gtids=gtids(3), **self.changes)
         acks, locked = state.source_acks, mask_of(state.locked)
         held = 7 if self.purged and not self.wiped else 3
@@ -90,10 +106,16 @@ class Start:
             writes=self.writes,
             silences=self.silences,
             wishes=self.wishes,
+            cuts=self.cuts,
+            lags=self.cuts > 0,
         )
         for me in range(self.data):
             model = controller_steps(model, tables, me)
         return model
+
+
+def _from_disk(state: ClusterState) -> ClusterState:
+    return replace(state, settings=replace(state.settings, acknowledge_from="disk"))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -123,9 +145,9 @@ def explore(start: Start, *, depth: int, states_max: int, rules: Rules | None = 
             label = ""
             try:
                 for label, after in successors(model, tables):
-                    if hash(after) not in ways:
+                    if after is not model and (key := hash(after)) not in ways:
                         check(after, tables)
-                        ways[hash(after)] = (hash(model), label)
+                        ways[key] = (hash(model), label)
                         following.append(after)
             except Violation as violation:
                 return Explored(
@@ -167,6 +189,26 @@ _ALL = Settings(durability="all")
 _RELIEVED = {"epoch": 2, "primary": "", "previous_primary": "db1"}
 _FAILOVER = _RELIEVED | {"phase": Phase.FAILOVER}
 _SWITCHOVER = _RELIEVED | {"phase": Phase.SWITCHOVER, "target": "db2"}
+_MEMORY = Settings(acknowledge_from="memory")
+_MEMORY_ALL = Settings(acknowledge_from="memory", durability="all")
+_MEMORY_AVAILABLE = Settings(acknowledge_from="memory", durability_policy="available")
+_ACKED = ("a client writes to db1", "db2 receives and acknowledges")
+_FORGOT = (*_ACKED, "db2 loses power")
+_REPORTED = ("db1 looks", "db2 looks", "db3 looks")
+_SWITCH = ("a person asks for a switchover", "db3 takes all its steps", "the leader decides")
+# db2 has the primary's answer, and receives again. Then db3 alone acknowledges a later write, and is locked out.
+_REFILLS = (*_FORGOT, "db2 takes all its steps", "db2 receives")
+_DB3_LEAVES = (
+    *("a client writes to db1", "db3 receives and acknowledges", "db3 crashes"),
+    *(*_REPORTED, "the leader decides"),
+)
+
+
+def _with_cuts(name: str, *after: str, settings: Settings = _MEMORY, **more: Any) -> Start:
+    """Return a start for power cuts. Other faults are allowed only where they matter, to keep the search short."""
+    allowed: dict[str, Any] = {"cuts": 1, "crashes": 0, "silences": 0, "writes": 1}
+    return Start(name=name, settings=settings, after=after, **(allowed | more))
+
 
 STARTS = (
     Start(name="steady"),
@@ -190,4 +232,15 @@ STARTS = (
     Start(name="strict, db2 lost its data, db3 is dead", purged=True, wiped=True, dead=("db3",)),
     Start(name="two, available", data=2, settings=_AVAILABLE),
     Start(name="two, one in S", data=2, settings=_AVAILABLE, changes={"sync_set": ("db1",), "required_acks": 0}),
+    _with_cuts("memory", *_ACKED, cuts=2, writes=0),
+    _with_cuts("memory, db2 forgot", *_FORGOT),
+    _with_cuts("memory, db2 forgot, db1 is down", *_FORGOT, "db2 looks", "db1 crashes", "db1 looks", writes=0),
+    _with_cuts(
+        "memory, k is 2", *_ACKED, settings=_MEMORY_ALL, changes={"required_acks": 2, "source_acks": 2}, writes=0
+    ),
+    _with_cuts("memory, failover begun", *_ACKED, "db1 crashes", "db1 looks", "the leader decides", writes=0),
+    _with_cuts("memory, switchover begun", *_ACKED, *_REPORTED, *_SWITCH, writes=0),
+    _with_cuts("memory, db3 leaves while db2 refills", *_REFILLS, *_DB3_LEAVES, writes=0),
+    _with_cuts("memory to disk", *_ACKED, _TO_DISK, writes=0),
+    _with_cuts("memory, two, available", *_FORGOT, data=2, settings=_MEMORY_AVAILABLE),
 )

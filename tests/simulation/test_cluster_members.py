@@ -9,11 +9,16 @@ RAFTCTL_MODEL_SEEDS=5000-20000 runs more seeds.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 
 import pytest
 
+from tests.simulation.cluster_model_faults import STEADY_POWER
 from tests.simulation.cluster_model_forced import ForcedWorld
 from tests.simulation.cluster_model_members import MemberWorld
+from tests.simulation.cluster_model_mysqld import Violation
+from tests.simulation.cluster_model_power_schedules import only_db2_receives
+from tests.simulation.cluster_model_schedules import MEMORY
 
 SEEDS = os.environ.get("RAFTCTL_MODEL_SEEDS", "0-80")
 BATCHES = 5
@@ -41,7 +46,7 @@ STUCK = {
 
 @pytest.mark.parametrize("seed", STUCK, ids=STUCK.get)
 def test_a_seed_that_once_got_stuck_recovers(seed: int) -> None:
-    world = MemberWorld(seed)
+    world = MemberWorld(seed, focus=STEADY_POWER | {"acknowledge_from": "disk"})
     world.run()
     assert world.unhealed() == ""
 
@@ -56,6 +61,37 @@ def test_forced_memberships_happen_and_lose_writes() -> None:
         assert world, (forced, lost, not_needed)
         world.run()
         forced, lost, not_needed = forced + world.forced, lost + world.lost, not_needed + world.not_needed
+
+
+class ForceTrustsWhoForgot(ForcedWorld):
+    """R13: let `force-members` promise what only a member that has forgotten acknowledged."""
+
+    def has_forgotten(self, member: str) -> bool:
+        return False
+
+
+def _blackout_destroys_the_primary(kind: type[ForcedWorld]) -> ForcedWorld:
+    def script(world: ForcedWorld) -> Iterator[None]:
+        yield from only_db2_receives(world)
+        world.blackout(["db2"])
+        world.continue_with(["db2"])
+
+    world = kind(0, change_rate=0.0, focus=MEMORY | STEADY_POWER | {"members": 2, "available": False})
+    world.loss_rate = 0.0
+    world.run(script)
+    return world
+
+
+def test_force_members_warns_of_what_a_blackout_took() -> None:
+    world = _blackout_destroys_the_primary(ForcedWorld)
+    assert world.forced == 1
+    assert world.lost > 0
+
+
+def test_a_broken_rule_of_force_members_is_noticed() -> None:
+    with pytest.raises(Violation) as raised:
+        _blackout_destroys_the_primary(ForceTrustsWhoForgot)
+    assert raised.value.check == "lost-write"
 
 
 def test_the_seeds_produce_all_kinds_of_decisions() -> None:

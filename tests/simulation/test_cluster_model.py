@@ -6,9 +6,10 @@ Checks:
 - `lost-write`: an acknowledged transaction is missing on a new primary, or in the end
 - `old-primary`: a replaced primary acknowledges a transaction that its successor does not have
 - `ack-set`: an acknowledged transaction is neither in the required GTIDs nor on k members of S besides the primary (R6)
+  (a member that has forgotten counts, and so does the memory of one with a mark on disk: R13)
 - `promise`: a member that reported itself fenced receives from the previous primary, or writes (R3)
 - `R5`: received transactions were thrown away
-- `liveness`: the healed cluster does not recover by itself
+- `liveness`: the healed cluster does not recover by itself, or a member has still forgotten
 - `divergence`: the same GTID means different transactions
 - `hasty`: a primary with a healthy mysqld is failed over because its controller restarts
 
@@ -46,6 +47,16 @@ Checks:
     UnheardSilence            time  hasty
     SameUuidAfterRebuild      R9    divergence
     NoComparison              R9    liveness
+    TrustsWhoForgot           R13   lost-write
+    TrustsWhoForgotLate       R13   lost-write
+    NoMark                    R13   ack-set
+    UnmarksUnsynced           R13   ack-set
+    CaughtUpUnasked           R13   ack-set
+    CaughtUpByOldAnswer       R13   ack-set
+    CaughtUpWithoutWaiting    R13   ack-set
+    DiscardsInSyncSet         R13   ack-set
+    SwitchoverUnsynced        R13   liveness
+    FencedUnsynced            R13   liveness
 
 RAFTCTL_MODEL_SEEDS=5000-20000 runs more seeds.
 `python -m tests.simulation.cluster_model_replay SEED` replays one seed with its trace.
@@ -58,10 +69,11 @@ import os
 
 import pytest
 
-from tests.simulation.cluster_model_faults import only
+from tests.simulation.cluster_model_faults import STEADY_POWER, only
 from tests.simulation.cluster_model_mysqld import Violation
+from tests.simulation.cluster_model_power_schedules import promoted_with_a_tear
 from tests.simulation.cluster_model_replay import replay
-from tests.simulation.cluster_model_schedules import MUTATIONS, Mutation
+from tests.simulation.cluster_model_schedules import DISK, MUTATIONS, Mutation
 from tests.simulation.cluster_model_world import World
 
 SEEDS = os.environ.get("RAFTCTL_MODEL_SEEDS", "0-120")
@@ -97,7 +109,11 @@ def _by_name(mutation: Mutation) -> str:
     return mutation.name
 
 
-@pytest.mark.parametrize("mutation", MUTATIONS, ids=_by_name)
+# Several mutations share a schedule.
+SCHEDULES = list({(m.script, repr(sorted(m.focus.items()))): m for m in reversed(MUTATIONS)}.values())[::-1]
+
+
+@pytest.mark.parametrize("mutation", SCHEDULES, ids=_by_name)
 @pytest.mark.search
 def test_each_schedule_passes_without_its_mutation(mutation: Mutation) -> None:
     for seed in range(10):
@@ -116,6 +132,14 @@ def test_a_broken_rule_is_noticed(mutation: Mutation) -> None:
             if violation.check in mutation.checks:
                 return
     pytest.fail(f"no check noticed {mutation.name}: {mutation.rules.__doc__}")
+
+
+@pytest.mark.parametrize("acks", [1, 0])
+def test_a_member_that_is_promoted_with_a_torn_relay_log_is_replaced(acks: int) -> None:
+    world = World(0, focus=DISK | STEADY_POWER | {"acks": acks})
+    world.run(promoted_with_a_tear)
+    causes = [entry.detail["cause"] for entry in world.state.history if entry.kind == "begin-failover"]
+    assert "promotion-stuck" in causes
 
 
 def test_the_same_seed_gives_the_same_run() -> None:
