@@ -126,9 +126,8 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
     done = [m for m in others if (up := view.up(state, m)) and not up.unfit and state.required_gtids <= _executed(up)]
     target = next((m for m in done if m in state.sync_set), "")
     refusal = infeasible(state, view)
-    if target and (
-        refusal is None or (is_stuck and refusal.reason is Reason.PRIMARY_ALONE)
-    ):  # it can prove its own end
+    proves_its_end = (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)  # so it needs no fenced replicas
+    if target and (refusal is None or (is_stuck and refusal.reason in proves_its_end)):
         why = f"{state.primary} still has {left} received transactions to apply, but {target} has applied all"
         return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
     return CompletePromotion(based_on=state.version) if done and not target and is_promoting and is_stuck else None

@@ -12,7 +12,7 @@ from raftctl.planner import actions as do
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.outlook import outlook
 from raftctl.planner.refusal import Reason
-from raftctl.planner.semi_sync.failover import choose, consider_failover
+from raftctl.planner.semi_sync.failover import choose, consider_failover, reconsider_target
 from raftctl.planner.semi_sync.forced import continues_by_itself
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_failover, request_switchover
@@ -191,6 +191,24 @@ def test_five_members_fail_over_without_the_one_that_forgot():
     made = choose(state, fenced(state, ("db2",)))
     assert (made.target, made.sync_set) == ("db3", ("db3", "db4", "db5"))
     assert isinstance(choose(state, fenced(state, ("db2", "db3"))), list)
+
+
+@pytest.mark.parametrize(("durability", "acks"), [("async", 0), ("1", 1)])
+def test_a_new_primary_with_a_torn_relay_log_is_replaced_without_a_quorum_of_replicas(durability, acks):
+    sync_set = ("db1", "db2") if durability == "async" else ("db1", "db2", "db3")
+    state = a_state(
+        settings=Settings(durability=durability),
+        phase=Phase.PROMOTING,
+        primary="db2",
+        sync_set=sync_set,
+        required_acks=acks,
+        source_acks=acks,
+        required_gtids=gtids("A:1-100"),
+    )
+    torn = a_channel(receiver="OFF", applier_running=False, applier_error_code=13121)
+    stuck = a_report("db2", state=state, seen=a_replica(executed="A:1-90", received="A:1-100", channel=torn))
+    view = a_view(state, reports=[a_report("db1", state=state, seen=a_replica()), stuck], missing=("db3",))
+    assert reconsider_target(state, view).target == "db1"
 
 
 def test_async_durability_waits_for_nobody():
