@@ -69,6 +69,7 @@ def acker_refills_slowly(world: World) -> Iterator[None]:
     yield from only_db2_receives(world)
     world.cut_power("db2")
     world.boot("db2")
+    world.apply_rate["db2"] = 1.0
     yield from until(world, lambda: world.mysqlds["db2"].dump is not None)
     world.receive_rate["db2"] = 0.0
     yield from ticks(6)

@@ -119,6 +119,7 @@ class World:
         self._promised: dict[str, int] = {}
         self._haste = Haste(self)
         self.outsiders = Outsiders(self, seed)
+        self.actions_seen: set[str] = set()
         self.writes = True
         self.healing = False
         self._initialize(names)
@@ -300,6 +301,7 @@ class World:
 
     def carry_out(self, mysqld: Mysqld, action: Action, epoch: int) -> None:
         """Apply the action's effect to mysqld."""
+        self.actions_seen.add(type(action).__name__)
         match action:
             case do.StopReceiver():
                 mysqld.stop_receiver()
@@ -575,8 +577,8 @@ class World:
             mysqld, mark = self.mysqlds[name], self.controllers[name].mark
             if mark.forgot or mysqld.tear is not None:
                 return f"{name} has not recovered from its loss of power"
-            wanted = name != state.primary and state.settings.acknowledge_from == "memory"
-            if (mysqld.acknowledging or name == state.primary) and not mark.exists == mysqld.from_memory == wanted:
+            wanted = mysqld.acknowledging and state.settings.acknowledge_from == "memory"
+            if not mark.exists == mysqld.from_memory == wanted:
                 return f"{name}: marked={mark.exists}, from_memory={mysqld.from_memory}, wanted={wanted}"
         return ""
 

@@ -211,6 +211,7 @@ class Tables:
             lease_valid=True,
             proofs=replace(self.proofs[server.proofs].in_epoch(state.epoch), accounts=state.accounts),
             commits_stalled=bool(server.waiting),
+            epoch_seconds=LONG,
             password_in_use=server.knows_login,
             **mark,
         )

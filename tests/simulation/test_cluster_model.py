@@ -69,9 +69,9 @@ import os
 
 import pytest
 
+from tests.simulation import cluster_model_power_schedules as power
 from tests.simulation.cluster_model_faults import STEADY_POWER, only
 from tests.simulation.cluster_model_mysqld import Violation
-from tests.simulation.cluster_model_power_schedules import promoted_with_a_tear
 from tests.simulation.cluster_model_replay import replay
 from tests.simulation.cluster_model_schedules import DISK, MUTATIONS, Mutation
 from tests.simulation.cluster_model_world import World
@@ -116,7 +116,8 @@ SCHEDULES = list({(m.script, repr(sorted(m.focus.items()))): m for m in reversed
 @pytest.mark.parametrize("mutation", SCHEDULES, ids=_by_name)
 @pytest.mark.search
 def test_each_schedule_passes_without_its_mutation(mutation: Mutation) -> None:
-    for seed in range(10):
+    is_fixed = mutation.script is not None and mutation.script.__module__ == power.__name__  # seeds change little there
+    for seed in range(3 if is_fixed else 10):
         try:
             World(seed, focus=mutation.focus).run(mutation.script)
         except AssertionError as error:
@@ -137,7 +138,7 @@ def test_a_broken_rule_is_noticed(mutation: Mutation) -> None:
 @pytest.mark.parametrize("acks", [1, 0])
 def test_a_member_that_is_promoted_with_a_torn_relay_log_is_replaced(acks: int) -> None:
     world = World(0, focus=DISK | STEADY_POWER | {"acks": acks})
-    world.run(promoted_with_a_tear)
+    world.run(power.promoted_with_a_tear)
     causes = [entry.detail["cause"] for entry in world.state.history if entry.kind == "begin-failover"]
     assert "promotion-stuck" in causes
 
@@ -170,6 +171,10 @@ def test_the_seeds_produce_all_kinds_of_decisions() -> None:
         "mysqld-unresponsive",
         "host-silent",
         "requested",
+        "change-settings",
+        "SyncRelayLog",
+        "DiscardRelayLog",
+        "CaughtUp",
     }
     acknowledged = epochs = 0
     without_acknowledgements = {"members": 3, "acks": 0, "weights": only(freeze_host=4, kill_host=4)}
@@ -180,7 +185,7 @@ def test_the_seeds_produce_all_kinds_of_decisions() -> None:
         world = next(worlds, None)
         assert world, (missing, acknowledged, epochs)
         world.run()
-        missing -= {entry.kind for entry in world.state.history}
+        missing -= {entry.kind for entry in world.state.history} | world.actions_seen
         missing -= {str(entry.detail["proof"]) for entry in world.state.history if entry.kind == "promote"}
         missing -= {str(entry.detail["cause"]) for entry in world.state.history if entry.kind == "begin-failover"}
         acknowledged += len(world.acknowledged)
