@@ -29,6 +29,14 @@ class Run(msgspec.Struct, omit_defaults=True):
     def of(self, key: str, system: str) -> list[float]:
         return self.samples.get(key, {}).get(system, [])
 
+    def paired_ratio(self, key: str, system: str, base: str) -> float | None:
+        """Return the median of the ratios within a round, None without samples. Each round has one sample of each.
+
+        The speed of a shared machine drifts, and two medians may come from different rounds."""
+        pairs = zip(self.of(key, system), self.of(key, base), strict=False)
+        ratios = [mine / its for mine, its in pairs if its]
+        return statistics.median(ratios) if ratios else None
+
     def ratio(self, key: str, system: str, base: str) -> float | None:
         """Return the ratio of the medians, None if one is missing."""
         above, below = self.of(key, system), self.of(key, base)

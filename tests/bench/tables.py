@@ -86,10 +86,13 @@ def against_plain(runs: Sequence[Run]) -> str:
         (figure, title, system)
         for system in in_order(run.systems)
         for figure, title in (("tps", "throughput"), ("p99", "p99"))
-        if system != names.PLAIN and any(run.ratio(cell.key(figure), system, names.PLAIN) for cell in cells(run))
+        if system != names.PLAIN and any(run.paired_ratio(cell.key(figure), system, names.PLAIN) for cell in cells(run))
     ]
     rows = (
-        [*_load(cell), *(_ratio(run.ratio(cell.key(figure), system, names.PLAIN)) for figure, _, system in columns)]
+        [
+            *_load(cell),
+            *(_ratio(run.paired_ratio(cell.key(figure), system, names.PLAIN)) for figure, _, system in columns),
+        ]
         for cell in cells(run)
     )
     return markdown([*_LOAD, *(f"{system}: {title}" for _, title, system in columns)], rows) if columns else ""

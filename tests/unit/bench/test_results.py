@@ -23,7 +23,7 @@ def throughput(*more: str) -> Run:
     run = Run("a server", "a test")
     run.add(names.PLAIN, {CELL.key("tps"): [300, 400, 900], CELL.key("p99"): [50], CELL.key("lag"): [7]})
     for system in (names.RAFTCTL, *more):
-        run.add(system, {CELL.key("tps"): [100, 380, 390], CELL.key("p99"): [55], CELL.key("lag"): [9]})
+        run.add(system, {CELL.key("tps"): [100, 380, 890], CELL.key("p99"): [55], CELL.key("lag"): [9]})
         run.settings[system] = {"sync_relay_log": "0"}
     return run
 
@@ -42,7 +42,7 @@ def test_a_table_has_medians_and_the_range() -> None:
     assert cells_of(table, 1) == [names.SCRIPT, "**0.25**"]
 
 
-def test_ratios_divide_medians() -> None:
+def test_the_tables_have_ratios() -> None:
     assert cells_of(tables.against_plain([throughput()]))[-2:] == ["0.95", "1.10"]
     assert [cells_of(tables.modes([KILLED]), row)[-1] for row in (0, 1)] == ["1.20", ""]
     aged = Run("", "", {"killed": {names.RAFTCTL: [0.1], names.MEDIUM: [0.2], names.LARGE: [0.5]}})
@@ -112,3 +112,9 @@ def test_the_machine_is_named_with_cpu_disk_and_kernel() -> None:
     assert machine.cpu("CPU part\t: 0xd0c\n", cores=4) == f"{platform.machine()}, 4 cores"
     assert machine.disk(Path("/proc")) == "proc on proc"
     assert platform.release() in machine.describe()
+
+
+def test_throughput_is_compared_within_a_round() -> None:
+    run = throughput()
+    run.samples["drifting"] = {"one": [100.0, 50.0, 50.0], "other": [100.0, 100.0, 50.0]}
+    assert (run.ratio("drifting", "one", "other"), run.paired_ratio("drifting", "one", "other")) == (0.5, 1.0)
