@@ -10,6 +10,7 @@ from typing import Final
 _YEAR_SECONDS: Final = 31_536_000  # the longest timeout that MySQL accepts
 _UNLIMITED: Final = 2**64 - 1
 LOCK_WAIT_SECONDS: Final = _YEAR_SECONDS  # each call has its own deadline
+WAIT_SECONDS: Final = _YEAR_SECONDS
 COLLATION: Final = "utf8mb4_0900_ai_ci"
 
 _ALWAYS: Final = {
@@ -38,7 +39,7 @@ _ALWAYS: Final = {
     "innodb_lock_wait_timeout": 50,
     "net_read_timeout": 30,
     "net_write_timeout": 60,
-    "wait_timeout": _YEAR_SECONDS,  # a closed idle connection would look as if mysqld had died
+    "wait_timeout": WAIT_SECONDS,  # a closed idle connection would look as if mysqld had died
 }
 
 BASIC: Final = "SET SESSION " + ", ".join(f"{name} = {value}" for name, value in _ALWAYS.items())
