@@ -21,6 +21,7 @@ from raftctl.mysql.replication import applier_state, receiver_state, start_appli
 from raftctl.mysql.server_config import PLUGINS
 from raftctl.mysql.server_facts import global_variables
 from raftctl.mysql.sessions import kill
+from raftctl.mysql.write_gate import WriteGate
 from raftctl.secret import Secret
 
 # The semi-sync plugins from before MySQL 8.0.26. A server cannot have both generations.
@@ -175,17 +176,23 @@ def registered_plugins(conn: Connection) -> frozenset[str]:
 
 
 def set_plugins(
-    conn: Connection, wanted: Collection[str], *, registered: Collection[str], is_primary: bool = False
+    conn: Connection,
+    wanted: Collection[str],
+    *,
+    registered: Collection[str],
+    is_primary: bool = False,
+    gate: WriteGate | None = None,
 ) -> None:
     """Load and unload plugins of LIBRARIES until exactly `wanted` are loaded.
 
     A newly loaded one stays in mysql.plugin only if it is in `registered`. MySQL refuses to unload a semi-sync plugin
     that is in use: stop this server's receiver and those of its replicas first. Never unload the source's plugin while
-    commits can wait (rule R8). `is_primary`: a write of an administrator would do no harm, so take the quicker way."""
+    commits can wait (rule R8). `is_primary`: a write of an administrator would do no harm, so take the quicker way.
+    `gate`: see `changing_plugins`."""
     loaded = loaded_plugins(conn)
     if loaded == frozenset(wanted):
         return
-    with _unlocked_plugins(conn), unlogged_and_writable(conn) if is_primary else changing_plugins(conn):
+    with _unlocked_plugins(conn), unlogged_and_writable(conn) if is_primary else changing_plugins(conn, gate):
         for name in sorted(loaded - frozenset(wanted)):
             _uninstall(conn, name)
         for name in sorted(frozenset(wanted) - loaded):

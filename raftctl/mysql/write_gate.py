@@ -16,18 +16,22 @@ A GRANT on a table checks super_read_only before it takes any lock. So for it, a
 INSTALL PLUGIN checks super_read_only as soon as it is a writer, so it cannot wait in step 2. LOCK TABLES takes its
 place there. The session then stays a writer until it unlocks, and `closer` and all other writers wait that long.
 
-If raftctl dies at any step, mysqld still finishes the statement of `closer`."""
+If raftctl dies at any step, mysqld still finishes the statement of `closer`. If raftctl or its network hangs, mysqld
+ends the idle sessions, and their locks with them."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Final
 
+from raftctl.errors import MySQLError
 from raftctl.mysql.client import Argument, Connection, connect
 from raftctl.mysql.errors import LockWaitTimeout, NotVerified, ReadOnly
+from raftctl.mysql.session_settings import WAIT_SECONDS
 from raftctl.mysql.sessions import WATCHER, kill
 
 _QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
@@ -38,6 +42,9 @@ _FOR_BACKUP_LOCK: Final = "Waiting for backup lock"
 _FOR_GLOBAL_LOCK: Final = "Waiting for global read lock"
 _FOR_TABLE_LOCK: Final = "Waiting for table metadata lock"
 _PLUGINS_SECONDS: Final = 60.0  # `closer` waits for all changes of plugins
+_RETRY_SECONDS: Final = 3.0  # the primary may be read-only meanwhile
+_PAUSE_SECONDS: Final = 0.1  # between two attempts, for the applier
+IDLE_SECONDS: Final = 30  # mysqld then ends a session that may hold a lock
 # Not simply ON: Group Replication may turn read_only off at any moment.
 CLOSE: Final = "GLOBAL super_read_only = @@GLOBAL.read_only"
 
@@ -51,6 +58,9 @@ class WriteGate:
     blocker: Connection
     closer: Connection
     spare: Connection
+
+    def has_hung_up(self) -> bool:
+        return any(session.has_hung_up() for session in (self.holder, self.blocker, self.closer, self.spare))
 
     def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
         """Like `Connection.execute`. Raises LockWaitTimeout if a backup or a long statement is in the way."""
@@ -82,7 +92,7 @@ class WriteGate:
         """Let `conn` alone write in the `with` block, and only to mysql.plugin. Raises LockWaitTimeout as `execute`."""
         self._await_alone("BACKUP LOCK", "SHARED", "a backup", own=0)
         self.spare.execute("LOCK TABLES mysql.plugin READ")
-        with ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
+        with _ended_if_idle(self.conn), ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
             locking = threads.submit(self.conn.execute, "LOCK TABLES mysql.plugin WRITE")
             try:
                 self._await(self.conn, _FOR_TABLE_LOCK, locking)
@@ -157,6 +167,36 @@ class WriteGate:
 
 
 @contextlib.contextmanager
+def _ended_if_idle(conn: Connection) -> Iterator[None]:
+    conn.execute("SET SESSION wait_timeout = %s", (IDLE_SECONDS,))
+    try:
+        yield
+    finally:
+        if conn.is_open:
+            conn.execute("SET SESSION wait_timeout = %s", (WAIT_SECONDS,))
+
+
+@contextlib.contextmanager
+def plugin_gate(conn: Connection, gate: WriteGate | None = None) -> Iterator[None]:
+    """Like `WriteGate.for_plugins`, but try for some seconds. Uses `gate` if its sessions are still there."""
+    deadline = time.monotonic() + _RETRY_SECONDS
+    with contextlib.ExitStack() as stack:
+        while True:
+            if gate is None or gate.has_hung_up():
+                gate = stack.enter_context(write_gate(conn))
+            try:
+                stack.enter_context(gate.for_plugins())
+                break
+            except MySQLError as error:
+                if gate.spare.is_open:  # the gate's sessions outlive this attempt
+                    gate.spare.execute("UNLOCK TABLES")
+                if not isinstance(error, LockWaitTimeout) or time.monotonic() >= deadline:
+                    raise
+            time.sleep(_PAUSE_SECONDS)
+        yield
+
+
+@contextlib.contextmanager
 def write_gate(conn: Connection) -> Iterator[WriteGate]:
     """Open the further sessions that a WriteGate needs, with the account of `conn`. Raises MySQLError."""
     endpoint = dataclasses.replace(conn.endpoint, program=WATCHER)
@@ -164,7 +204,9 @@ def write_gate(conn: Connection) -> Iterator[WriteGate]:
         holder, blocker, closer, spare = (
             stack.enter_context(connect(endpoint, connect_timeout=conn.timeout, timeout=conn.timeout)) for _ in range(4)
         )
-        holder.execute("SET SESSION lock_wait_timeout = 1")
-        blocker.execute("SET SESSION lock_wait_timeout = %s", (max(int(conn.timeout), 1),))
-        spare.execute("SET SESSION sql_log_bin = 0")
+        bounded = f"SET SESSION wait_timeout = {IDLE_SECONDS}"
+        holder.execute(f"{bounded}, lock_wait_timeout = 1")
+        blocker.execute(f"{bounded}, lock_wait_timeout = %s", (max(int(conn.timeout), 1),))
+        closer.execute(bounded)
+        spare.execute(f"{bounded}, sql_log_bin = 0")
         yield WriteGate(conn, holder, blocker, closer, spare)
