@@ -22,7 +22,7 @@ from raftctl.mysql.password_hash import stored_form
 from raftctl.mysql.scheduled_events import scheduler_paused
 from raftctl.mysql.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.sessions import end_sessions_of
-from raftctl.mysql.write_gate import CLOSE, WriteGate, write_gate
+from raftctl.mysql.write_gate import CLOSE, WriteGate, plugin_gate, write_gate
 from raftctl.secret import Secret
 
 Changes = Connection | WriteGate  # runs account statements
@@ -377,13 +377,15 @@ def changing_accounts(conn: Connection) -> Iterator[Changes]:
 
 
 @contextlib.contextmanager
-def changing_plugins(conn: Connection) -> Iterator[None]:
-    """Let `conn` install and uninstall plugins on this server only. On a replica, no client can write meanwhile."""
+def changing_plugins(conn: Connection, gate: WriteGate | None = None) -> Iterator[None]:
+    """Let `conn` install and uninstall plugins on this server only. On a replica, no client can write meanwhile.
+
+    `gate`: one that was opened for `conn` beforehand, to save time now."""
     with contextlib.ExitStack() as stack:
         stack.enter_context(_unlogged(conn))
         try:
             if conn.scalar(_IS_CLOSED):
-                stack.enter_context(stack.enter_context(write_gate(conn)).for_plugins())
+                stack.enter_context(plugin_gate(conn, gate))
         except MySQLError as error:
             if error.code not in (*_NO_MORE_SESSIONS, *_MAY_NOT_LOCK):  # limits of the DBA's account
                 raise
