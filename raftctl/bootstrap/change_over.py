@@ -25,7 +25,7 @@ _ACKNOWLEDGING: Final = {"sync_relay_log": "1", "rpl_semi_sync_replica_enabled":
 def connected(servers: Iterable[ServerChange]) -> Iterator[dict[ServerChange, Connection]]:
     """Log in to the servers. Through SSH that takes long, so do it before writes stop."""
     with contextlib.ExitStack() as stack:
-        yield {server: stack.enter_context(server.connect()) for server in servers}
+        yield {server: stack.enter_context(server.prepared()) for server in servers}
 
 
 def change_over(
@@ -49,6 +49,8 @@ def change_over(
     if not due and not logins:
         return
     paused = [one for one in replicas if one in due or one in logins or (primary in due and not one.is_copy)]
+    for one in paused:
+        one.is_paused = True
     with ThreadPoolExecutor(1) as background:
         # After a replica has hung up, mysqld's thread for acknowledgements sleeps for a second. So end that thread: it
         # notices this request when the first replica hangs up.

@@ -5,6 +5,7 @@ always does (`planner.harmless`), so bootstrap writes nothing that it could not 
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Mapping
 from functools import reduce
 
@@ -42,10 +43,8 @@ def find_harmless(servers: Mapping[str, ServerFacts], examine: Callable[[str, GT
     proven: dict[str, GTIDSet] = {}
     for name, server in servers.items():
         if roots and server.channels and (suspects := server.gtid_executed - known - server.gtid_purged):
-            try:
+            with contextlib.suppress(MySQLError):  # without a proof they stay errant, and the refusal names the repair
                 proven[name] = examine(name, suspects)
-            except MySQLError as error:
-                raise MySQLError(f"{name}: cannot read the errant transactions {suspects}: {error}") from None
     for owner, server in servers.items():
         own = proven.get(owner, GTIDSet())
         proven = {name: gtids - (gtids.restrict(server.server_uuid) - own) for name, gtids in proven.items()}

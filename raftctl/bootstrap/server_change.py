@@ -23,6 +23,7 @@ from raftctl.mysql.errors import AccessDenied
 from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
 from raftctl.mysql.observe import observe
 from raftctl.mysql.server_config import When
+from raftctl.mysql.write_gate import WriteGate, write_gate
 
 RESTART_SECONDS: Final = 3600.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
 SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
@@ -53,6 +54,8 @@ class ServerChange:
         self.is_redirected = False  # bootstrap or a controller may have changed its source
         self.is_switched = False  # bootstrap or a controller may have changed read_only
         self.is_down = False  # bootstrap has stopped it, and it has not answered since
+        self.is_paused = False  # bootstrap may have stopped its receiver for the sake of another server
+        self._gate: WriteGate | None = None
         self._has_stepped_back = False
         self._registered: frozenset[str] = frozenset()
         self._accounts: frozenset[tuple[str, str]] = frozenset()
@@ -60,6 +63,22 @@ class ServerChange:
 
     def connect(self) -> Connection:
         return log_in(self._login)
+
+    @contextlib.contextmanager
+    def prepared(self) -> Iterator[Connection]:
+        """Connect, and also open the further sessions that `replace_plugins` needs."""
+        with self.connect() as conn, contextlib.ExitStack() as stack:
+            if self.plan.replaces_plugins and not self.is_copy and not self._was_primary:
+                with contextlib.suppress(MySQLError):  # `replace_plugins` tries again, and knows what to do then
+                    self._gate = stack.enter_context(write_gate(conn))
+            try:
+                yield conn
+            finally:
+                self._gate = None
+
+    @property
+    def _was_primary(self) -> bool:
+        return not self.before.has_source and not self.before.is_on("read_only")
 
     def begin(self) -> None:
         """Remember what `put_back` needs. Call it before anything changes the server."""
@@ -131,9 +150,9 @@ class ServerChange:
         if self.plan.replaces_plugins:
             # What the DBA has installed with INSTALL PLUGIN stays installed without raftctl, under its new name.
             renamed = {by_hand.CURRENT_NAMES.get(name, name) for name in self._registered}
-            is_primary = not self.before.has_source and not self.before.is_on("read_only")
             wanted = self.before.plugins if back else self.plan.plugins
-            by_hand.set_plugins(conn, wanted, registered=self._registered | renamed, is_primary=is_primary)
+            registered = self._registered | renamed
+            by_hand.set_plugins(conn, wanted, registered=registered, is_primary=self._was_primary, gate=self._gate)
             by_hand.set_variables(conn, self._of_replication(exactly=back))
 
     def restart(self, *, is_managed: bool = False) -> None:
@@ -223,7 +242,12 @@ class ServerChange:
                 with primary.connect() as conn:
                     source = observe(conn)
                 extra = seen.holds - source.gtid_executed - source.gtid_owned - self.harmless
-                self.harmless |= harmless_among(self._login, extra.restrict(seen.server_uuid))  # such as a new FLUSH
+                try:  # such as a new FLUSH
+                    self.harmless |= harmless_among(self._login, extra.restrict(seen.server_uuid))
+                except MySQLError as error:
+                    what = f"{self.host.name} has transactions that {primary.host.name} lacks, and may have taken over"
+                    hint = f"look at {extra} in its binary log. raftctl could not: {error}"
+                    raise RefusedError(what, reason="other-primary", hint=hint) from None
                 if extra <= self.harmless:
                     return
             what = f"{self.host.name} seems to have taken over from {primary.host.name}"
@@ -252,7 +276,7 @@ class ServerChange:
 
     def put_replication_back(self) -> None:
         """Restore source, semi-sync and threads. On a primary, this can release commits without acknowledgement."""
-        if not (self._is_configured or self.is_switched or self.is_redirected):
+        if not (self._is_configured or self.is_switched or self.is_redirected or self.is_paused):
             return
         with self.connect() as conn:
             if self.is_copy:

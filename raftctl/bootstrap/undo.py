@@ -44,6 +44,10 @@ def put_back(
         on_all(attempt, items)
         return failed
 
+    def replication_back() -> None:
+        each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
+        each(ServerChange.put_replication_back, [primary])
+
     if may_be_formed:
         each(lambda plan: stop_units(plan.host), hosts)
     followers = [server for server in replicas if may_be_formed or server.before.has_source]
@@ -63,11 +67,11 @@ def put_back(
         each(ServerChange.put_options_back, servers)
     each(ServerChange.put_values_back, replicas)
     if not has_other_primary:
-        each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
-        each(ServerChange.put_replication_back, [primary])
+        replication_back()
     each(ServerChange.put_values_back, [primary])
     if not has_other_primary:
-        each(lambda _: _plugins_back(primary, replicas), [primary])
+        if each(lambda _: _plugins_back(primary, replicas), [primary]):
+            replication_back()  # the failed step may have left semi-sync off, and the receivers stopped
         each(ServerChange.reopen, servers)
     each(ServerChange.tidy_up, servers)
     return [*(problems or ["bootstrap has put back what it had changed"]), *map(_state, servers)]

@@ -9,6 +9,7 @@ import msgspec
 
 from raftctl.bootstrap.harmless import find_harmless
 from raftctl.controller.mysqld.harmless import HarmlessWatch, proof_mark
+from raftctl.mysql.errors import StatementTimeout
 from raftctl.mysql.harmless import empty_transactions_command
 from raftctl.mysql.server_facts import ReplicationChannel, bare_facts
 from tests.support.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
@@ -67,3 +68,13 @@ def test_the_command_for_a_dba_covers_each_gtid():
     said = subprocess.run(["bash", "-c", f"mysql() {{ cat; }}; {command}"], capture_output=True, text=True, check=True)
     each = ("B:9", "B:10", "B:12", "C:nightly:1")
     assert said.stdout.splitlines() == [f"SET gtid_next = '{gtids(one)}'; BEGIN; COMMIT;" for one in each]
+
+
+def test_a_proof_that_fails_proves_nothing_about_that_replica():
+    def examine(name, suspects):
+        if name == "db2":
+            raise StatementTimeout("no answer before the deadline")
+        return suspects
+
+    replicas = {"db2": server("B", "A:1-9,B:1", follows="A"), "db3": server("C", "A:1-9,C:1", follows="A")}
+    assert find_harmless({"db1": server("A", "A:1-9"), **replicas}, examine) == {"db3": gtids("C:1")}

@@ -1,0 +1,99 @@
+"""Putting servers back when a step of the undo itself fails. The servers are simulated."""
+
+from __future__ import annotations
+
+import contextlib
+from types import SimpleNamespace
+from unittest.mock import MagicMock
+
+import pytest
+
+from raftctl.bootstrap import change_over, server_change, undo
+from raftctl.bootstrap.server_change import ServerChange
+from raftctl.mysql import by_hand
+from raftctl.mysql.errors import LockWaitTimeout, ServerGone, StatementTimeout
+from tests.support.planner_builders import UUIDS, gtids
+
+OLD, NEW = frozenset(by_hand.FORMER_PLUGINS), frozenset(by_hand.CURRENT_NAMES.values())
+SWITCH = by_hand.SOURCE_SWITCH
+
+
+class Server(ServerChange):
+    """A server whose plugins bootstrap has replaced. It is its own connection."""
+
+    def __init__(self, name, *, is_replica=True, plugins=OLD, executed="A:1-9"):
+        closed = "ON" if is_replica else "OFF"
+        values = {"read_only": closed, "super_read_only": closed, "offline_mode": "OFF", "sync_relay_log": "1"}
+        before = SimpleNamespace(
+            has_source=is_replica,
+            plugins=plugins,
+            variables=values,
+            is_on=lambda name: values[name] == "ON",
+            semi_sync={SWITCH: "OFF" if is_replica else "ON"},
+            semi_sync_clients=0 if is_replica else 2,
+            acknowledges=is_replica,
+        )
+        server = SimpleNamespace(host=SimpleNamespace(name=name), state=before)
+        plan = SimpleNamespace(server=server, replaces_plugins=plugins == OLD, plugins=NEW, changes=(), unpersist=())
+        super().__init__(plan, None, print)
+        self._is_touched, self.is_switched = True, not is_replica
+        self.values, self.receives, self.executed = {"read_only": "ON"}, is_replica, gtids(executed)
+
+    def connect(self):
+        return contextlib.nullcontext(self)
+
+
+def failing(error):
+    return MagicMock(side_effect=error("no luck"))
+
+
+def observed(server):
+    own = {"holds": server.executed, "gtid_executed": server.executed, "gtid_owned": gtids("")}
+    return SimpleNamespace(channel=object(), accepts_writes=False, server_uuid=UUIDS["B"], **own)
+
+
+@pytest.fixture(autouse=True)
+def simulated(monkeypatch):
+    monkeypatch.setattr(by_hand, "set_variables", lambda server, values: server.values.update(values))
+    monkeypatch.setattr(by_hand, "pause_receiver", lambda server: setattr(server, "receives", False))
+    monkeypatch.setattr(by_hand, "resume_replication", lambda one, before: setattr(one, "receives", before.has_source))
+    monkeypatch.setattr(by_hand, "read_state", lambda server: server.before)
+    monkeypatch.setattr(by_hand, "loaded_plugins", lambda _: NEW)
+    monkeypatch.setattr(by_hand, "set_plugins", failing(LockWaitTimeout))
+    monkeypatch.setattr(server_change, "observe", observed)
+    monkeypatch.setattr(server_change, "refuse_writes", MagicMock())
+    monkeypatch.setattr(server_change, "write_gate", lambda server: contextlib.nullcontext(("gate", server)))
+    monkeypatch.setattr(ServerChange, "tidy_up", lambda _: None)
+    monkeypatch.setattr(undo, "_state", lambda server: server.host.name)
+
+
+def test_the_primary_stays_closed_beside_a_replica_with_unproven_transactions(monkeypatch):
+    monkeypatch.setattr(server_change, "harmless_among", failing(StatementTimeout))
+    primary = Server("db1", is_replica=False, plugins=NEW)
+    lines = undo.put_back([], primary, [Server("db2", plugins=NEW, executed="A:1-9,B:1")], may_be_formed=False)
+    assert (primary.values["read_only"], "db2" in lines[0]) == ("ON", True)
+
+
+def test_a_replica_that_is_down_does_not_keep_the_primary_closed():
+    primary, replica = Server("db1", is_replica=False, plugins=NEW), Server("db2", plugins=NEW)
+    replica.connect = failing(ServerGone)
+    undo.put_back([], primary, [replica], may_be_formed=False)
+    assert primary.values["read_only"] == "OFF"
+
+
+def test_semi_sync_works_again_if_the_old_plugins_cannot_be_put_back():
+    primary, replicas = Server("db1", is_replica=False), [Server("db2"), Server("db3", plugins=NEW)]
+    lines = undo.put_back([], primary, replicas, may_be_formed=False)
+    assert "no luck" in lines[0]
+    assert (primary.values["read_only"], primary.values[SWITCH]) == ("OFF", "ON")
+    assert [one.receives for one in replicas] == [True, True]
+
+
+def test_a_replica_replaces_its_plugins_with_sessions_from_before_the_pause(monkeypatch):
+    monkeypatch.setattr(by_hand, "set_plugins", set_plugins := MagicMock())
+    primary, replica = Server("db1", is_replica=False), Server("db2")
+    with change_over.connected([primary, replica]):
+        primary.replace_plugins(primary)
+        replica.replace_plugins(replica)
+    replica.replace_plugins(replica)
+    assert [call.kwargs["gate"] for call in set_plugins.call_args_list] == [None, ("gate", replica), None]
