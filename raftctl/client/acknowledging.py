@@ -15,7 +15,9 @@ def not_yet_synced(before: ClusterState, answers: Mapping[str, MemberFacts | str
     changed = {
         name: facts
         for name, facts in answers.items()
-        if isinstance(facts, MemberFacts) and facts.state.settings_number > before.settings_number
+        if isinstance(facts, MemberFacts)
+        and facts.state.settings_number >= before.settings_number
+        and facts.state.settings.acknowledge_from == "disk"
     }
     state = max((facts.state for facts in changed.values()), key=lambda one: one.version, default=before)
     synced = {name for name, facts in changed.items() if (seen := facts.report.observation) and seen.relay_log_synced}
