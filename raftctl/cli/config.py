@@ -94,7 +94,8 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
 
     Example: raftctl config set durability=all failover.cooldown=30s
     """
-    _change(options, lambda _state: _parsed(parse_settings(changes)), dry_run=dry_run, yes=yes)
+    asked = parse_settings(changes)
+    _change(options, lambda _state: _parsed(asked), dry_run=dry_run, yes=yes, confirms="acknowledge_from" in asked)
 
 
 @app.command("undo")
@@ -155,11 +156,13 @@ def _in_editor(text: bytes) -> bytes:
         return Path(file.name).read_bytes()  # an editor may have replaced the file
 
 
-def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
+def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms: bool = False) -> None:
+    """`confirms`: look whether the replicas follow `acknowledge_from: disk`, also if it was set earlier."""
     from raftctl.client.acknowledging import wait_until_synced
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import require_operator
     from raftctl.cluster.request_bodies import SettingsRequest
+    from raftctl.cluster.state import FIRST_CLUSTER_VERSION
     from raftctl.cluster.timers import version_for
     from raftctl.inventory.load import as_written, changed_settings
 
@@ -178,7 +181,8 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool) -> None:
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
     late = []
-    if (state.settings.acknowledge_from, settings.acknowledge_from) == ("memory", "disk"):
+    may_lag = confirms and state.cluster_version > FIRST_CLUSTER_VERSION  # the first version has only `disk`
+    if settings.acknowledge_from == "disk" and (may_lag or state.settings.acknowledge_from == "memory"):
         late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
     version = max(state.cluster_version, version_for(state, settings))
     value = {"changed": bool(plan), "settings": after, "cluster_version": version, "not_yet_synced": late}

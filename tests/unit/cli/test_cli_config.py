@@ -54,3 +54,13 @@ def test_a_change_to_disk_waits_for_the_replicas_and_names_a_late_one(orders, ra
     done = raftctl("config", "set", "acknowledge_from=disk", "--yes", "--timeout", "3s", "-o", "json")
     assert (done.returncode, json.loads(done.stdout)["not_yet_synced"]) == (0, late)
     assert ("db3" in done.stderr) == bool(late)
+
+
+@pytest.mark.parametrize(("setting", "late"), [("acknowledge_from=disk", ["db3"]), ("failover.automatic=true", [])])
+def test_a_repeated_change_to_disk_looks_at_the_replicas_again(orders, raftctl, setting, late):
+    now = with_state(DISK, cluster_version=3)
+    mysql = now["db3"].report.mysql
+    unsynced = replace(mysql.observation, relay_log_synced=False)
+    orders.serve(now | {"db3": with_mysql(now["db3"], replace(mysql, observation=unsynced))})
+    said = json.loads(raftctl("config", "set", setting, "--timeout", "2s", "-o", "json").stdout)
+    assert (said["changed"], said["not_yet_synced"]) == (False, late)
