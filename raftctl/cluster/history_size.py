@@ -9,9 +9,11 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.commands import RaiseVersion
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState, HistoryEntry
 
 GTID_BYTES_MAX: Final = 2 << 20
+_RAISED: Final = RaiseVersion.__struct_config__.tag
 
 
 def history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry, ...]:
@@ -19,7 +21,7 @@ def history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry
 
     In the first cluster version they keep it, because all members must have the same state as release 1.0.0."""
     entries = [*state.history, entry]
-    if state.cluster_version > FIRST_CLUSTER_VERSION and _gtid_bytes(entry):
+    if state.cluster_version > FIRST_CLUSTER_VERSION and (_gtid_bytes(entry) or entry.kind == _RAISED):
         excess = sum(map(_gtid_bytes, entries)) - GTID_BYTES_MAX
         for at, old in enumerate(state.history):
             if excess > 0 and (size := _gtid_bytes(old)):

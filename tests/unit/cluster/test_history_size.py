@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.codec import pack
+from raftctl.cluster.commands import RaiseVersion
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.history_size import GTID_BYTES_MAX
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
@@ -36,3 +37,9 @@ def test_only_the_newest_promotions_keep_a_long_gtid_set_so_that_a_snapshot_stay
 def test_a_cluster_that_release_1_0_0_can_read_keeps_them_all() -> None:
     state, gtids = promoted_often(FIRST_CLUSTER_VERSION)
     assert [entry.detail["certificate"] for entry in state.history] == [gtids] * PROMOTIONS
+
+
+def test_raising_the_version_trims_a_history_that_is_too_large_already() -> None:
+    state, gtids = promoted_often(FIRST_CLUSTER_VERSION)
+    state = applied(state, RaiseVersion(version=FIRST_CLUSTER_VERSION + 1, program="1.1.0"))
+    assert sum(entry.detail.get("certificate") == gtids for entry in state.history) == GTID_BYTES_MAX // len(gtids)
