@@ -179,7 +179,7 @@ class FitnessWatch:
             unprotected=_unprotected(unlogged) if is_primary else "",
             violations=tuple(one for one in violations if one not in disabling),
             shared=self._share(),
-            unfit_as_data="" if me in state.data_members else "; ".join(one.text for one in grave),
+            unfit_as_data="; ".join(one.text for one in grave) if is_semi_sync and me not in state.data_members else "",
         )
         if self.fitness.unfit and not before.unfit:
             self._context.history.add(Event.UNFIT, self.fitness.unfit)

@@ -6,10 +6,11 @@ import asyncio
 from pathlib import Path
 from typing import Any, cast
 
+import msgspec
 import pytest
 
 from raftctl.cluster.fitness import ByHand, Fitness, Shared
-from raftctl.cluster.state import MemberRole
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld import fitness
@@ -80,3 +81,10 @@ def test_a_finished_rebuild_is_not_repeated(tmp_path: Path, monkeypatch: pytest.
         assert (watch.is_rebuildable, watch.fitness.unfit) == (False, "")
 
     asyncio.run(rebuild())
+
+
+def test_no_member_of_a_group_would_be_unfit(tmp_path: Path) -> None:
+    state = a_state(members=[a_member("db1"), a_member("db2", role=MemberRole.ASYNC), a_member("db3")])
+    watch = watch_of_db2(tmp_path, asyncio.Event(), db1=(), db3=())
+    found = watch.observed(FILTERED, msgspec.structs.replace(state, engine=Engine.GROUP), confirmed=True)
+    assert (found.unfit_as_data, [one.name for one in found.violations]) == ("", ["own-filters"])
