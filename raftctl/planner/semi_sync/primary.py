@@ -125,7 +125,9 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
 
     The order matters: turn semi-sync on and lock the accounts in `state.locked` before the first write."""
     waits = seen.semi_sync.waits_for
-    fewer = f"commits waited for {waits} acknowledgements" if waits < (context.proofs.source_acks or 0) else ""
+    # Turning semi-sync off can hold up the probe, and the new connection has no proofs.
+    expected = state.required_acks if context.proofs.source_acks is None else context.proofs.source_acks
+    fewer = f"commits waited for {waits} acknowledgements" if waits < expected else ""
     actions: list[Action] = [*keep_settings(seen, fewer if seen.writable else "")]
     acks = state.source_acks + context.outside_acks
     if not waits == context.proofs.source_acks == acks:

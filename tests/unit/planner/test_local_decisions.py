@@ -66,6 +66,13 @@ CASES = {
     "a primary that has applied everything has forgotten nothing": Case(
         STEADY, "db1", a_source(), (do.CaughtUp(),), a_context(unsynced=True, forgot=True)
     ),
+    "semi-sync that somebody turned off is told also after a new connection": Case(
+        STEADY,
+        "db1",
+        a_source(acks=0),
+        (do.KeepSettings(("commits waited for 0 acknowledgements",)), do.BecomeSource(1)),
+        a_context(source_acks=None),
+    ),
     # Replication that somebody has delayed.
     "a data member loses its delay": Case(
         STEADY, "db3", a_replica(by_hand=ByHand(delay_seconds=60)), (do.ClearDelay(60),)
