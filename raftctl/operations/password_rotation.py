@@ -15,6 +15,7 @@ An interrupted rotation continues when you run it again."""
 from __future__ import annotations
 
 import functools
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -36,13 +37,15 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import ADMIN_USER, add_passwords, drop_earlier_passwords, remote_users
-from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.secret import fingerprint
 
 Progress = Callable[[str], None]
 
 TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new passwords
 VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
+BUSY_SECONDS: Final = 10.0  # how long another change of accounts may be in the way
+_PAUSE_SECONDS: Final = 0.5
 _HARMLESS: Final = frozenset(
     {
         IssueCode.PAUSED,
@@ -97,8 +100,7 @@ class _PasswordRotation:
         self._distribute(new)
         for host in self._hosts:
             self._progress(f"{host.name}: dropping the old passwords")
-            with log_in(own_endpoint(host, new)) as conn:
-                drop_earlier_passwords(conn, self._users)
+            patiently(functools.partial(self._drop, host, new))
         self._next.unlink()
 
     def _require_reports(self) -> None:
@@ -125,13 +127,20 @@ class _PasswordRotation:
     def _introduce(self, old: Secrets, new: Secrets) -> None:
         """Add the new passwords to every mysqld (step 2) and save them in secrets.json."""
         for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
-            if _can_log_in(host, new):
-                continue  # already done; adding the new passwords again would drop the old ones
-            self._progress(f"{host.name}: adding the new passwords")
-            with log_in(own_endpoint(host, old)) as conn:
-                add_passwords(conn, {user: new.password(user, uid) for user, uid in self._users.items()})
+            patiently(functools.partial(self._add, host, old, new))
         self._progress(f"saving the new passwords in {self._cluster.credentials}")
         own_files.save(self._current.parent, {self._current.name: dump_secrets(new)})
+
+    def _add(self, host: InventoryHost, old: Secrets, new: Secrets) -> None:
+        if _can_log_in(host, new):
+            return  # already done; adding the new passwords again would drop the old ones
+        self._progress(f"{host.name}: adding the new passwords")
+        with log_in(own_endpoint(host, old)) as conn:
+            add_passwords(conn, {user: new.password(user, uid) for user, uid in self._users.items()})
+
+    def _drop(self, host: InventoryHost, new: Secrets) -> None:
+        with log_in(own_endpoint(host, new)) as conn:
+            drop_earlier_passwords(conn, self._users)
 
     def _distribute(self, secrets: Secrets) -> None:
         """Write the new secrets to one host after the other.
@@ -180,6 +189,18 @@ def _require_steady(state: ClusterState) -> ClusterState:
             hint="see `raftctl status`",
         )
     return state
+
+
+def patiently(change: Callable[[], None], *, seconds: float = BUSY_SECONDS) -> None:
+    """Repeat `change` while it collides with the controller's own change of accounts, as after `member remove`."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            return change()
+        except (ReadOnly, LockWaitTimeout):
+            if time.monotonic() >= deadline:
+                raise
+        time.sleep(_PAUSE_SECONDS)
 
 
 def _can_log_in(host: InventoryHost, secrets: Secrets) -> bool:

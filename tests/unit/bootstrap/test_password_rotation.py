@@ -7,7 +7,8 @@ import pytest
 
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.observation import ReceiverState
-from raftctl.operations.password_rotation import uses_old_secrets
+from raftctl.mysql.errors import AccessDenied, LockWaitTimeout, ReadOnly
+from raftctl.operations.password_rotation import patiently, uses_old_secrets
 from tests.support.member_facts import healthy
 
 NEW = "new"
@@ -47,3 +48,16 @@ def test_a_member_uses_the_new_secrets(name: str) -> None:
 )
 def test_a_member_still_uses_old_secrets(facts: MemberFacts, what: str) -> None:
     assert what in uses_old_secrets(facts, NEW)
+
+
+def test_only_a_collision_with_another_change_of_accounts_is_repeated() -> None:
+    errors = [ReadOnly("closed again"), LockWaitTimeout("a backup lock"), AccessDenied("no"), ReadOnly("closed again")]
+
+    def change() -> None:
+        raise errors.pop(0)
+
+    with pytest.raises(AccessDenied):
+        patiently(change, seconds=60)
+    with pytest.raises(ReadOnly):
+        patiently(change, seconds=0)
+    assert not errors
