@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import math
+import random
 import shutil
 import sys
 import time
@@ -24,7 +25,7 @@ from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
 from tests.chaos.nemesis import Nemesis, sleep
 from tests.chaos.power import HOSTS, LOST
-from tests.chaos.schedule import NOT_IN_A_GROUP, OUTSIDERS, Habit, Round, schedule
+from tests.chaos.schedule import ALL_THE_TIME, NOT_IN_A_GROUP, OUTSIDERS, Act, Habit, Round, schedule
 from tests.chaos.summary import Result
 from tests.chaos.trials import Trials
 from tests.support.outside_replica import OutsideReplica, outside_replica
@@ -156,21 +157,38 @@ class _Course:
             for plan in rounds:
                 if time.monotonic() > until:
                     break
-                self._rounds += 1
-                self._journal.note("round", str(self._rounds), "of trials" if plan.is_trial else "")
-                self._strike(plan, until)
-                self._nemesis.heal()
-                self._await_progress()
-                self._dba.end_round()
-                if plan.until_healthy:
-                    self._await_health()
-                self._historian.look()
-                self._say(f"round {self._rounds}: {self._acknowledged()} acknowledged")
-                sleep(plan.calm, until)
+                self._play(plan, until)
+            if self._plan.minutes >= THOROUGH_MINUTES:
+                self._make_up(rounds)
         finally:
             self._nemesis.heal()
             self._nemesis.resume()
         self._await_health()
+
+    def _play(self, plan: Round, until: float) -> None:
+        self._rounds += 1
+        self._journal.note("round", str(self._rounds), "of trials" if plan.is_trial else "")
+        self._strike(plan, until)
+        self._nemesis.heal()
+        self._await_progress()
+        self._dba.end_round()
+        if plan.until_healthy:
+            self._await_health()
+        self._historian.look()
+        self._say(f"round {self._rounds}: {self._acknowledged()} acknowledged")
+        sleep(plan.calm, until)
+
+    def _make_up(self, rounds: Iterator[Round]) -> None:
+        """Give more rounds to the habits that have had no effect: on a slow machine, each may get only one turn."""
+        choose = random.Random(f"{self._plan.seed} more")
+        for plan in itertools.islice((plan for plan in rounds if not plan.is_trial), checker.TRIES_ENOUGH):
+            self._await_health()
+            effects = self._effects()
+            idle = [one for one in self._plan.possible_habits if one not in ALL_THE_TIME and not effects.get(one)]
+            if not idle:
+                return
+            acts = tuple(Act(habit, choose.random(), rounds=1, amid=False) for habit in sorted(idle))
+            self._play(msgspec.structs.replace(plan, acts=acts), time.monotonic() + PROGRESS_SECONDS)
 
     def _strike(self, plan: Round, until: float) -> None:
         if plan.is_trial:
