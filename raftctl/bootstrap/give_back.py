@@ -19,10 +19,10 @@ from raftctl.hosts.reach import reach
 from raftctl.member_files.config import load, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import by_hand
-from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Endpoint
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.server_config import When
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.mysql.version import ServerVersion
 
 _SOURCE: Final = "rpl_semi_sync_source_"

@@ -19,7 +19,7 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 from raftctl.member_files import config as c
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.accounts import ADMIN_USER
+from raftctl.mysql.users import ADMIN_USER
 
 
 class HostPlan(msgspec.Struct, frozen=True, kw_only=True):

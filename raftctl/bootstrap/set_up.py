@@ -17,8 +17,9 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files import clone_mark
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.accounts import ADMIN_USER, create_admin
+from raftctl.mysql.accounts import create_admin
 from raftctl.mysql.profile import profile_for
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 
 STOP_SECONDS: Final = 15.0

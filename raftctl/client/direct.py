@@ -15,12 +15,12 @@ from raftctl.cluster.state import Member, ServerCertificate
 from raftctl.errors import HostError, MySQLError, UsageError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets, load_secrets
-from raftctl.mysql.accounts import READER_USER
 from raftctl.mysql.certificates import expect
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.mysql.errors import OfflineMode, UnknownServer
 from raftctl.mysql.observe import observe
 from raftctl.mysql.readers import identify
+from raftctl.mysql.users import READER_USER
 
 _OTHER_WAY: Final = "To query MySQL, use --via ssh"
 

@@ -26,9 +26,9 @@ from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import ServiceManager
 from raftctl.mysql import admin_port
 from raftctl.mysql import fencing as steps
-from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Connection, Endpoint, Password, connect
 from raftctl.mysql.errors import ServerGone
+from raftctl.mysql.users import ADMIN_USER
 
 CONNECT_SECONDS: Final = 0.5
 QUERY_SECONDS: Final = 0.5

@@ -52,7 +52,7 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.local_services import local_services
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets
-from raftctl.mysql.accounts import ADMIN_USER, FENCER_USER
+from raftctl.mysql.users import ADMIN_USER, FENCER_USER
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.raftnode.events import NodeEvent, NodeEventKind

@@ -42,6 +42,7 @@ from raftctl.mysql import accounts, fencing
 from raftctl.mysql.client import Connection
 from raftctl.mysql.clone import is_cloning
 from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 
 GUARD_UNIT: Final = "raftctl-guard.service"
@@ -227,9 +228,9 @@ class Migration:
         machine, secrets = reach(host), self._secrets()
         if host.has_mysql:  # before `secrets.json` loses the old password
             with self._log_in(host) as conn:
-                accounts.create_admin(conn, secrets.password(accounts.ADMIN_USER))
+                accounts.create_admin(conn, secrets.password(ADMIN_USER))
             with log_in(own_endpoint(host, secrets)) as conn:
-                accounts.drop_remote_account(conn, accounts.ADMIN_USER)  # 0.1.0 let it log in from anywhere
+                accounts.drop_remote_account(conn, ADMIN_USER)  # 0.1.0 let it log in from anywhere
         self._files[host.name].convert(secrets)
         if platform := self._platforms.get(host.name):
             activate = [runtime.DIRECTORY, runtime.release(platform.target), runtime.COMMAND]
@@ -244,7 +245,7 @@ class Migration:
         member = self._files[host.name]
         if old := files.old_secrets(member.machine, member.layout.secrets):
             with contextlib.suppress(AccessDenied):
-                return log_in(admin_endpoint(host, AdminLogin(user=accounts.ADMIN_USER), Secret(old.admin_password)))
+                return log_in(admin_endpoint(host, AdminLogin(user=ADMIN_USER), Secret(old.admin_password)))
         with contextlib.suppress(AccessDenied):
             return log_in(own_endpoint(host, self._secrets()))
         try:

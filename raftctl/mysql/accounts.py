@@ -22,15 +22,12 @@ from raftctl.mysql.password_hash import stored_form
 from raftctl.mysql.scheduled_events import scheduler_paused
 from raftctl.mysql.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.sessions import end_sessions_of
+from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USERS_LIKE
 from raftctl.mysql.write_gate import CLOSE, WriteGate, plugin_gate, write_gate
 from raftctl.secret import Secret
 
 Changes = Connection | WriteGate  # runs account statements
 
-ADMIN_USER = "raftctl"
-FENCER_USER = "raftctl_fence"
-READER_USER = "raftctl_read"
-REPLICATION_USERS_LIKE = REPLICATION_USER_PREFIX.replace("_", r"\_") + "%"
 USER_NAME_LENGTH_MAX = 32  # https://dev.mysql.com/doc/refman/8.4/en/user-names.html
 
 # Account hosts for the unix socket and the administrative port. With skip_name_resolve, 127.0.0.1 is not localhost.

@@ -18,7 +18,7 @@ from raftctl.cluster.address import join_address
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import FENCER_USER, changing_plugins
+from raftctl.mysql.accounts import changing_plugins
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Endpoint, Row, connect
 from raftctl.mysql.errors import NotVerified
@@ -26,6 +26,7 @@ from raftctl.mysql.fencing import allow_writes
 from raftctl.mysql.group_logs import explained, read_errors
 from raftctl.mysql.observe import ACCOUNTS_LOCKED
 from raftctl.mysql.relay_log import UNSYNCED_EVENTS
+from raftctl.mysql.users import FENCER_USER
 from raftctl.secret import Secret
 
 _NONE: Final[Mapping[str, str]] = {}

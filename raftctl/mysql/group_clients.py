@@ -10,6 +10,7 @@ from raftctl.mysql import accounts, blockers, fencing
 from raftctl.mysql.client import Connection
 from raftctl.mysql.errors import LockWaitTimeout
 from raftctl.mysql.sessions import kill
+from raftctl.mysql.users import REPLICATION_USERS_LIKE
 
 _PRIMARY_CHANGES: Final = 4094  # "All queries have been blocked while function ... is executing"
 _PICOSECONDS: Final = 10**12
@@ -33,7 +34,7 @@ def end_transactions(conn: Connection, *, older_than_s: int, timeout: float) -> 
     A change of primary waits for all of them, and cannot be cancelled. MySQL's own time limit ends only some.
     Meanwhile, MySQL may refuse KILL. Then turn offline_mode on, which ends all clients except administrators."""
     limits = (older_than_s * _PICOSECONDS, older_than_s)
-    rows = conn.query(_LONG_RUNNING, (conn.endpoint.user, accounts.REPLICATION_USERS_LIKE, *limits), timeout=timeout)
+    rows = conn.query(_LONG_RUNNING, (conn.endpoint.user, REPLICATION_USERS_LIKE, *limits), timeout=timeout)
     try:
         for row in rows:
             kill(conn, row["id"])
@@ -50,7 +51,7 @@ def unlock_accounts(conn: Connection, members: Collection[str], *, timeout: floa
     """Unlock the replication accounts of `members`. Return the accounts of the backups that were ended for it.
 
     Backups are ended only if one of these accounts is locked or missing."""
-    usable = {row["user"] for row in conn.query(_UNLOCKED, (accounts.REPLICATION_USERS_LIKE,), timeout=timeout)}
+    usable = {row["user"] for row in conn.query(_UNLOCKED, (REPLICATION_USERS_LIKE,), timeout=timeout)}
     refused = [member for member in members if accounts.replication_user(member) not in usable]
     if not refused:
         return []

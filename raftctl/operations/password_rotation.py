@@ -36,8 +36,9 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.accounts import ADMIN_USER, add_passwords, drop_earlier_passwords, remote_users
+from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, remote_users
 from raftctl.mysql.errors import AccessDenied, LockWaitTimeout, ReadOnly
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import fingerprint
 
 Progress = Callable[[str], None]

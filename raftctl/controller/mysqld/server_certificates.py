@@ -23,10 +23,11 @@ from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import wait_for
 from raftctl.errors import MySQLError
 from raftctl.member_files.config import load, load_secrets
-from raftctl.mysql.accounts import ADMIN_USER, replication_user
+from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.certificates import authority_file, expect, read_certificate
 from raftctl.mysql.client import Endpoint, connect
 from raftctl.mysql.files import ServerFiles, server_files
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.planner.group.settings import AUTHORITIES
 
 logger = logging.getLogger(__name__)

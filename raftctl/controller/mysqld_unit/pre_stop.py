@@ -28,10 +28,10 @@ from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import Unit, pause
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.mysql import group
-from raftctl.mysql.accounts import ADMIN_USER, FENCER_USER
 from raftctl.mysql.client import connect
 from raftctl.mysql.errors import ServerGone
 from raftctl.mysql.observe import observe
+from raftctl.mysql.users import ADMIN_USER, FENCER_USER
 
 CALL_SECONDS: Final = 2.0
 POLL_SECONDS: Final = 0.1

@@ -40,8 +40,8 @@ from raftctl.errors import HostError
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.hosts.unit_restarter import UnitRestarter
-from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.sessions import WATCHER
+from raftctl.mysql.users import ADMIN_USER
 
 logger = logging.getLogger(__name__)
 

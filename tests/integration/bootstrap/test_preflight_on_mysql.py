@@ -18,8 +18,9 @@ from raftctl.cluster.state import Engine
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
-from raftctl.mysql.accounts import ADMIN_USER, create_admin
+from raftctl.mysql.accounts import create_admin
 from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.sandbox.host import SandboxHost
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import configuration

@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import ADMIN_USER
 from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.errors import (
     AccessDenied,
@@ -28,6 +27,7 @@ from raftctl.mysql.errors import (
     TooManyConnections,
 )
 from raftctl.mysql.files import server_files
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, start_members, wait_until_alone
 from tests.support.mysqld import MySQLFactory, free_port

@@ -12,8 +12,9 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.mysql import accounts
-from raftctl.mysql.accounts import ADMIN_USER, drop_remote_account, replication_user
+from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.client import Endpoint
+from raftctl.mysql.users import ADMIN_USER, READER_USER
 from raftctl.planner import actions as do
 from raftctl.secret import Secret
 from tests.support.mysql_members import PASSWORD, MySQLMember, start_members
@@ -63,7 +64,7 @@ def test_existing_accounts_get_new_privileges(
     a_new_controller(member, tmp_path).carry_out(KEEP)
     with member.root() as root:
         granted = "SELECT COUNT(*) FROM mysql.tables_priv WHERE user = %s AND table_name = 'global_status'"
-        assert root.scalar(granted, (accounts.READER_USER,)) == 1
+        assert root.scalar(granted, (READER_USER,)) == 1
 
 
 @pytest.mark.parametrize("why", ["dropped", "another password"])

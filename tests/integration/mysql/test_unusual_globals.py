@@ -10,7 +10,7 @@ import pytest
 
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, application, blockers, fencing, replication, semisync, session_settings
-from raftctl.mysql.accounts import ADMIN_PRIVILEGES, ADMIN_USER, FENCER_USER, READER_USER
+from raftctl.mysql.accounts import ADMIN_PRIVILEGES
 from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.clone import AfterClone, clone_from, clone_progress
 from raftctl.mysql.error_log import innodb_corruption
@@ -18,6 +18,7 @@ from raftctl.mysql.errors import AccessDenied, ConnectFailed
 from raftctl.mysql.observe import observe
 from raftctl.mysql.server_facts import missing_privileges, user_tables
 from raftctl.mysql.sessions import sessions_of
+from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import (
     DEADLINE_S,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -183,3 +185,10 @@ def test_the_length_of_a_lease_is_saved(tmp_path: Path) -> None:
     files = WatchdogFiles(tmp_path)
     files.memory.write_text('{"ttl": 2.5}')
     assert recall(files) == 2.5
+
+
+def test_the_watchdog_loads_only_what_fencing_needs() -> None:
+    """Its memory is locked, on every database host."""
+    code = "import sys, raftctl.controller.watchdog.watchdog; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
+    assert not {"msgspec", "asyncio", "raftctl.mysql.accounts", "raftctl.cluster.gtid"} & set(loaded.stdout.split())
