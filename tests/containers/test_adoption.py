@@ -17,7 +17,6 @@ def check(adoption: Adoption) -> None:
     assert adoption.copies == dict.fromkeys(("db1", "db2", "db3"), adoption.content)
 
 
-@pytest.mark.core
 def test_a_primary_at_work_is_adopted_without_a_restart(adopted: Adoption) -> None:
     check(adopted)
     assert not adopted.restarted
