@@ -14,7 +14,6 @@ from raftctl.planner import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
-from raftctl.planner.semi_sync.replica import TORN
 from raftctl.planner.view import ClusterView
 from tests.simulation.cluster_model_world import Rules
 
@@ -92,7 +91,7 @@ class DiscardsInSyncSet(Rules):
 
     def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
         plan = decide_local(state, me, seen, context)
-        is_torn = seen.channel is not None and seen.channel.applier_error_code in TORN
+        is_torn = seen.channel is not None and seen.channel.is_torn
         return LocalPlan((do.DiscardRelayLog(),)) if is_torn and plan.needs_rebuild else plan
 
 

@@ -32,7 +32,7 @@ def create(place):
     with open("/proc/self/mountinfo", "rb") as mounts:
         kinds = [line.partition(b" - ")[2].split()[0] for line in mounts
                  if line.split()[2] == b"%d:%d" % (os.major(device), os.minor(device))]
-    if kinds and kinds[0] in (b"ext4", b"xfs", b"tmpfs"):
+    if kinds and kinds[0] in (b"ext4", b"xfs", b"tmpfs") and hasattr(os, "O_TMPFILE"):
         return os.open(".", os.O_WRONLY | os.O_TMPFILE, 0o600, dir_fd=place), None
     name = ".raftctl-fsync-" + os.urandom(8).hex()
     return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=place), name
