@@ -360,9 +360,8 @@ def controller_steps(model: Model, tables: Tables, me: int, *, acts: bool = True
     heard, plan = tables.look(number, me, server, len(clients_of(model, me)))
     if me != model.silent:
         model = _hear(model, tables, me, heard)
-    steps = [
-        action for action in plan.actions if not isinstance(action, do.FlushPendingAcks)
-    ]  # FlushPendingAcks has no effect here
+    # These two have no effect here.
+    steps = [action for action in plan.actions if not isinstance(action, (do.FlushPendingAcks, do.KeepSettings))]
     for action in steps[:1] if acts else ():
         model = acted(model, tables, me, action, tables.states[number])
     return model
