@@ -97,7 +97,8 @@ def test_from_nothing_to_healthy_and_then_nothing_to_do(sandbox: Sandbox) -> Non
     assert not cluster_of(sandbox).credentials.exists()
     report = run_two_at_once(sandbox)
     assert report.changed == planned.changed
-    assert report.changed[-1].endswith("writes stop (durability_policy: strict)")
+    assert report.changed[-2].endswith("writes stop (durability_policy: strict)")
+    assert report.changed[-1].endswith("(acknowledge_from: memory)")
     assert (report.primary, planned.primary) == ("db1", "db1")
     again = run(sandbox)
     assert (again.changed, again.primary) == ([], "db1")
