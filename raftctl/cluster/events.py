@@ -69,6 +69,7 @@ class Event(enum.StrEnum):
     REJOINED = "rejoined", Severity.INFO
     HOOK = "hook", Severity.INFO
     HELD_BACK = "held-back", Severity.WARNING
+    FAILSAFE = "failsafe", Severity.WARNING
     FENCED = "fenced", Severity.WARNING
     FENCING_FAILED = "fencing-failed", Severity.CRITICAL
     MYSQLD_KILLED = "mysqld-killed", Severity.WARNING

@@ -279,6 +279,7 @@ class Node:
         if self.reconciler is not None:
             tasks["watching mysqld"] = self.reconciler.run
             tasks["watching the lease"] = self.reconciler.watch_lease
+            tasks["keeping the failsafe"] = self.reconciler.failsafe.run
             tasks["syncing the relay log"] = self.reconciler.keep_relay_log_synced
             tasks["checking for errant transactions"] = self.reconciler.errant.run
             tasks["examining errant transactions"] = self.reconciler.harmless.run
@@ -480,7 +481,7 @@ class Node:
         return Renewal(
             pid=os.getpid(),
             sent=now,
-            seconds=self.lease.left(now) if writable else ttl,
+            seconds=max(self.lease.left(now), reconciler.failsafe.left()) if writable else ttl,
             ttl=ttl if is_leased else 0.0,
             writable=writable,
             leaving=self._leaving,

@@ -10,6 +10,7 @@ import msgspec
 from raftctl.cluster.readers import Reader
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection, Row
+from raftctl.mysql.dump_threads import acknowledges, server_uuid
 
 DUMP_THREADS: Final = "FROM performance_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%'"
 # A reader introduces itself with user variables, before it asks for the binary log.
@@ -18,8 +19,6 @@ SELECT LOWER(VARIABLE_NAME) AS name, CONVERT(VARIABLE_VALUE USING latin1) AS val
 FROM performance_schema.user_variables_by_thread
 WHERE THREAD_ID = (SELECT THREAD_ID FROM performance_schema.threads WHERE PROCESSLIST_ID = %s)
 """
-_SEMI_SYNC: Final = ("rpl_semi_sync_replica", "rpl_semi_sync_slave")
-_UUID_LENGTH: Final = 36
 
 
 def dump_thread(session: int, user: str | None, host: str | None) -> Reader:
@@ -47,11 +46,7 @@ def identify(conn: Connection, threads: Sequence[Reader], *, known: Iterable[Rea
 
 def _introduced(conn: Connection, thread: Reader) -> Reader:
     told = {row["name"]: row["value"] or "" for row in conn.query(_VARIABLES, (thread.session,))}
-    return msgspec.structs.replace(
-        thread,
-        server_uuid=(told.get("replica_uuid") or told.get("slave_uuid", ""))[:_UUID_LENGTH].lower(),
-        acknowledges=any(told.get(name, "") not in ("", "0") for name in _SEMI_SYNC),
-    )
+    return msgspec.structs.replace(thread, server_uuid=server_uuid(told), acknowledges=acknowledges(told))
 
 
 def _registered(conn: Connection) -> Sequence[Row]:

@@ -25,6 +25,7 @@ class _Kept(msgspec.Struct):
     marked_at: float
     earlier: MemberReport | None = None
     shut_out_since: float | None = None
+    fenced_since: float = 0.0
 
 
 class ReportBook:
@@ -49,8 +50,9 @@ class ReportBook:
             marked, marked_at, earlier = report, now, marked
             self._note_executed(report, now)
         shut_out = self._shut_out_since(report, state, now)
+        fenced_since = kept.fenced_since if kept and kept.report.fenced_epoch == report.fenced_epoch else now
         self._kept[report.member] = _Kept(
-            report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out
+            report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out, fenced_since
         )
 
     def _note_executed(self, report: MemberReport, now: float) -> None:
@@ -127,6 +129,7 @@ class ReportBook:
                     receiving_age=now - kept.receiving_at,
                     hung_up_seconds=hung_up.get(name),
                     shut_out_seconds=0.0 if kept.shut_out_since is None else kept.at - kept.shut_out_since,
+                    fenced_seconds=now - kept.fenced_since,
                     first=kept.first,
                     earlier=kept.earlier,
                     executed_long_ago=self.executed_long_ago(name),

@@ -141,7 +141,7 @@ def test_the_test_write_waits_for_the_disk_only_on_request(tmp_path: Path, sync:
 
 def test_the_watchdog_syncs_the_length_of_a_lease(tmp_path_factory: pytest.TempPathFactory) -> None:
     files, unused = WatchdogFiles(tmp_path_factory.mktemp("w")), cast(Any, None)  # a socket's path must be short
-    watchdog = Watchdog(node="db1", files=files, escalation=unused, services=unused, password=unused)
+    watchdog = Watchdog(node="db1", files=files, escalation=unused, failsafe=unused, services=unused, password=unused)
     with watchdog._socket, recorded_syncs() as synced:
         watchdog._remember(2.5)
     assert json.loads(synced[0].content) == {"ttl": 2.5}

@@ -26,6 +26,7 @@ from raftctl.controller.mysqld.corruption import CorruptionWatch
 from raftctl.controller.mysqld.disk import DiskWatch
 from raftctl.controller.mysqld.errant import ErrantWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
+from raftctl.controller.mysqld.failsafe_keeper import FailsafeKeeper
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.first_write import record_first_write
 from raftctl.controller.mysqld.fitness import FitnessWatch
@@ -49,6 +50,7 @@ from raftctl.planner.pace import STEADY_SECONDS
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.proofs import Answer
 from raftctl.planner.reports import news
+from raftctl.planner.view import UP_STATES
 
 logger = logging.getLogger(__name__)
 
@@ -101,6 +103,10 @@ class MysqldReconciler:
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
+
+        self.failsafe = FailsafeKeeper(
+            context, lease, is_current=lambda: self.confirmed, is_writable=lambda: self.may_be_writable
+        )
 
         self._acting = ThreadPoolExecutor(1, thread_name_prefix="actions")
         authorities = AuthorityFiles(
@@ -163,10 +169,12 @@ class MysqldReconciler:
 
     @property
     def is_open_primary(self) -> bool:
-        """Whether mysqld serves as primary, with a valid lease if needed (`GET /primary`).
+        """Whether mysqld serves as primary, with a lease or the failsafe if needed (`GET /primary`).
 
         A single late answer from mysqld does not make this False, because HAProxy would disconnect all clients."""
         mysql, rules = self._memory.report.mysql, self._rules
+        if self.failsafe.left() and mysql and mysql.state in UP_STATES and mysql.observation:
+            return mysql.observation.writable  # the state may be unknown: no majority has answered since the start
         seen = mysql.observation if mysql and mysql.state is MySQLState.PRIMARY else None
         if seen is None or rules.describe(self._log.state, self._context.me, seen) is not MySQLState.PRIMARY:
             return False
@@ -419,7 +427,7 @@ class MysqldReconciler:
                 return
 
     async def watch_lease(self) -> None:
-        """Fence mysqld when its lease expires (rule R7).
+        """Fence mysqld when its lease expires (rule R7), unless the failsafe holds (rule R14).
 
         This is a separate task, so it never waits for a probe or an action."""
         while True:
@@ -431,7 +439,7 @@ class MysqldReconciler:
             if self._last.state is MySQLState.DOWN or not self.may_be_writable or needs_no_lease:
                 await rest(STEADY_SECONDS)  # nothing to fence until a probe finds mysqld writable
                 continue
-            if self._lease.is_over(now, ttl=state.settings.lease_ttl):
+            if self._lease.is_over(now, ttl=state.settings.lease_ttl) and not self.failsafe.left():
                 self._fencer.fence("the permission to accept writes (lease) has expired")
             await rest(self._lease.next_check(now))
 

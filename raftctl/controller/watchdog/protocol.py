@@ -10,9 +10,11 @@ import contextlib
 import dataclasses
 import json
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from raftctl.cluster.events import Event
 from raftctl.controller.fencing import Fenced
 
 DATAGRAM_BYTES_MAX: Final = 4096
@@ -54,6 +56,7 @@ class WatchdogFiles:
         self.watchdog_socket = directory / "watchdog.sock"
         self.controller_socket = directory / "watchdog-acks.sock"  # for the watchdog's answers
         self.memory = directory / "watchdog.json"  # the length of a lease, for the next watchdog process
+        self.failsafe = directory / "failsafe.json"  # the primary's terms (`controller/failsafe.py`)
         self.fencings = directory / "fencings.jsonl"  # fencings not yet in the history; one JSON object per line
 
 
@@ -71,7 +74,12 @@ def decode(datagram: bytes, kind: type[T]) -> T:
 
 def note_fencing(files: WatchdogFiles, *, by: str, why: str, fenced: Fenced) -> None:
     """Save a fencing result, which the controller adds to the history. Raises OSError."""
-    line = json.dumps({"kind": fenced.kind, "why": f"{why} (by the {by})", "detail": fenced.detail(by=by)}) + "\n"
+    note(files, fenced.kind, f"{why} (by the {by})", fenced.detail(by=by))
+
+
+def note(files: WatchdogFiles, kind: Event, why: str, detail: Mapping[str, object]) -> None:
+    """Save an entry that the controller adds to the history. Raises OSError."""
+    line = json.dumps({"kind": kind, "why": why, "detail": detail}) + "\n"
     descriptor = os.open(files.fencings, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     with os.fdopen(descriptor, "a") as file:
         file.write(line)

@@ -3,7 +3,8 @@
 A primary may accept writes only while it has a lease (rule R7). Several times a second, the controller tells the
 watchdog how much of the lease is left. If the controller is silent for a third of a lease, the watchdog restarts it.
 When the lease expires, the watchdog fences a writable mysqld. If the controller is still alive, the watchdog first
-waits some seconds, so that the controller can do the fencing itself.
+waits some seconds, so that the controller can do the fencing itself. While enough members receive from the primary,
+the failsafe stands in for the lease (rule R14).
 
 The watchdog uses only the standard library and PyMySQL. So it is small, and a hung controller cannot block it."""
 
@@ -22,6 +23,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raftctl.cluster.events import Event
+from raftctl.controller.failsafe import WHY, Failsafe, look_seconds
 from raftctl.controller.fencing import Fenced, FencingEscalation, belongs_in_history, own_endpoint
 from raftctl.controller.process import clock
 from raftctl.controller.process.log_lines import log_to_stderr
@@ -33,6 +36,7 @@ from raftctl.controller.watchdog.protocol import (
     WatchdogFiles,
     decode,
     encode,
+    note,
     note_fencing,
 )
 from raftctl.durable_file import write_durably
@@ -74,6 +78,8 @@ class Watch:
         self._leaving = False
         self._next_restart = now
         self._next_fencing = now
+        self._next_look = now
+        self.failsafe_until = float("-inf")
 
     def heard(self, renewal: Renewal, now: float) -> None:
         """Record a lease renewal. The lease counts from when the renewal was sent, not received."""
@@ -99,7 +105,18 @@ class Watch:
     def fencing_is_due(self, now: float) -> bool:
         """Whether it is time to fence mysqld. Does not check whether mysqld is writable."""
         grace = OWN_ESCALATION_SECONDS if now - self._heard < SPEAKS_SECONDS else 0.0
-        return bool(self.ttl) and now >= max(self._until + grace, self._next_fencing)
+        return bool(self.ttl) and now >= max(self._until + grace, self.failsafe_until, self._next_fencing)
+
+    def look_is_due(self, now: float) -> bool:
+        """Whether the lease runs low, so that the failsafe should gather its proof."""
+        return bool(self.ttl) and self.writable and now >= max(self._until - self.ttl / 2, self._next_look)
+
+    def looked(self, now: float) -> None:
+        self._next_look = now + look_seconds(self.ttl)
+
+    def is_failsafe(self, now: float) -> bool:
+        """Whether only the failsafe keeps mysqld writable."""
+        return self._until <= now < self.failsafe_until
 
     def fencing_tried(self, now: float) -> None:
         self._next_fencing = now + RETRY_SECONDS
@@ -131,6 +148,7 @@ class Watchdog:
     node: str
     files: WatchdogFiles
     escalation: FencingEscalation
+    failsafe: Failsafe
     services: ServiceManager
     password: WatchdogPassword
 
@@ -144,6 +162,7 @@ class Watchdog:
         self._failures = 0  # failed fencing attempts in a row
         self._next_preparation = 0.0
         self._next_answer = 0.0
+        self._was_failsafe = False
         self._socket = _bind(self.files.watchdog_socket)
 
     def run(self) -> None:
@@ -161,6 +180,7 @@ class Watchdog:
 
     def _act(self, now: float) -> None:
         watch = self._watch
+        self._keep_failsafe(now)
         if self._is_free("escalation"):
             if watch.fencing_is_due(now):
                 watch.fencing_tried(now)
@@ -236,6 +256,21 @@ class Watchdog:
             logger.warning("the controller %s; started it again", found)
 
     # --- mysqld ----------------------------------------------------------------------------------------
+
+    def _keep_failsafe(self, now: float) -> None:
+        watch = self._watch
+        if self._is_free("failsafe") and watch.look_is_due(now):
+            watch.looked(now)
+            self._busy["failsafe"] = self.failsafe.executor.submit(self.failsafe.look)
+        watch.failsafe_until = self.failsafe.until
+        if watch.is_failsafe(now) and not self._was_failsafe:
+            self._writer.submit(self._note_failsafe)
+        self._was_failsafe = watch.is_failsafe(now)
+
+    def _note_failsafe(self) -> None:
+        logger.warning("failsafe: %s", WHY)
+        with contextlib.suppress(OSError):  # a full disk: only the history entry is lost
+            note(self.files, Event.FAILSAFE, f"{WHY} (by the watchdog)", {"program": "watchdog"})
 
     def _fence(self, now: float, why: str, writable_if_silent: bool) -> None:
         if not self.escalation.is_writable(if_silent=writable_if_silent):
@@ -319,7 +354,10 @@ def main(settings: WatchdogSettings) -> None:
     services = local_services(socket_path=settings.services_socket, mysqld_unit=settings.mysqld_unit)
     files = WatchdogFiles(settings.directory)
     escalation = FencingEscalation(endpoint=endpoint, services=services)
-    Watchdog(node=settings.node, files=files, escalation=escalation, services=services, password=password).run()
+    failsafe = Failsafe(endpoint, files.failsafe)
+    Watchdog(
+        node=settings.node, files=files, escalation=escalation, failsafe=failsafe, services=services, password=password
+    ).run()
 
 
 if __name__ == "__main__":

@@ -269,13 +269,17 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     - One election timeout. During this time, an old leader without a majority can still grant a lease.
     - The duration of that lease.
     - One more lease duration. If the previous primary's controller restarts, writes can continue that long.
-    The sum is multiplied by 1.25, because clocks may run at different speeds."""
+    And the failsafe lasts for one lease after the replicas have stopped receiving (rule R14).
+    Both times are multiplied by 1.25, because clocks may run at different speeds."""
     # A lease from before `raft.election_timeout` was lowered may still run.
     timeout = max(state.settings.election_timeout, view.lease_timeout)
     settings = msgspec.structs.replace(state.settings, election_timeout=timeout)
     down = view.report(state, state.previous_primary)
     if down and down.epoch == state.epoch and down.mysql and down.mysql.state is MySQLState.DOWN:
         return True  # its controller knows the new epoch and will not enable writes again
+    stopped = [seen.fenced_seconds for seen in view.members.values() if seen.report.fenced_epoch == state.epoch]
+    if min(stopped, default=float("inf")) < 1.25 * settings.lease_ttl:
+        return False
     return view.version_seconds >= 1.25 * (2 * settings.lease_ttl + settings.election_timeout)
 
 

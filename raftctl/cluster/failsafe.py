@@ -1,0 +1,67 @@
+"""The failsafe (rule R14): a primary without a lease stays writable while enough members receive from it.
+
+No failover can have ended then, because it needs some of these members to stop. Standard library only: the watchdog
+decides this alone."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+
+class Quorum(NamedTuple):
+    """`needed` of these replicas, given by their server UUIDs."""
+
+    servers: tuple[str, ...]
+    needed: int
+
+
+class Terms(NamedTuple):
+    """What must be proven, and for how many `seconds` a proof lets the primary stay writable."""
+
+    seconds: float
+    sync_set: Quorum
+    data_members: Quorum
+    members: Quorum
+
+
+class Receiver(NamedTuple):
+    """A reader of the primary's binary log. `acknowledges`: it has asked for semi-sync.
+
+    `connection` tells its TCP connection from others. `confirmed_bytes`: what its host has confirmed on it."""
+
+    server_uuid: str
+    acknowledges: bool
+    connection: bytes = b""
+    confirmed_bytes: int = 0
+
+
+class Look(NamedTuple):
+    """The primary, seen after the time `at`. `waits_for`: the acknowledgements that each commit surely needs."""
+
+    at: float
+    waits_for: int
+    receivers: Sequence[Receiver]
+
+
+def permitted_until(terms: Terms, before: Look, after: Look) -> float | None:
+    """Return until when two looks let the primary stay writable, None if they prove nothing.
+
+    A dump thread alone proves nothing: it outlives its replica by minutes in a network partition. But the primary
+    sends heartbeats, and a host confirms them only while the replica's receiver has its socket open."""
+    known = {one.connection: one.confirmed_bytes for one in before.receivers if one.connection}
+    live = [one for one in after.receivers if one.confirmed_bytes > known.get(one.connection, float("inf"))]
+    receiving = {one.server_uuid for one in live}
+    acknowledging = {one.server_uuid for one in live if one.acknowledges}
+    outsiders = sum(one.acknowledges and one.server_uuid not in terms.data_members.servers for one in after.receivers)
+    are_met = (
+        after.waits_for - outsiders >= terms.sync_set.needed
+        and _is_reached(terms.sync_set, acknowledging)
+        and _is_reached(terms.data_members, receiving)
+        and _is_reached(terms.members, receiving)
+    )
+    return before.at + terms.seconds if are_met else None
+
+
+def _is_reached(quorum: Quorum, servers: set[str]) -> bool:
+    return len(servers.intersection(quorum.servers)) >= quorum.needed
