@@ -46,18 +46,19 @@ def end_own_sessions(conn: Connection, *, spare: Collection[int], timeout: float
 
     def others() -> frozenset[int]:
         found = sessions_of(conn, conn.endpoint.user) - spared
-        return frozenset(session for session in found if not _is_watcher(conn, session))
+        return found - _watchers(conn, found) if found else found
 
     return end_sessions(conn, others, timeout=timeout)
 
 
-def _is_watcher(conn: Connection, session: int) -> bool:
-    program = conn.scalar(
-        "SELECT ATTR_VALUE FROM performance_schema.session_connect_attrs"
-        " WHERE PROCESSLIST_ID = %s AND ATTR_NAME = 'program_name'",
-        (session,),
+def _watchers(conn: Connection, sessions: Collection[int]) -> set[int]:
+    rows = conn.query(
+        "SELECT PROCESSLIST_ID AS id FROM performance_schema.session_connect_attrs"  # noqa: S608 (only placeholders)
+        f" WHERE PROCESSLIST_ID IN ({', '.join(['%s'] * len(sessions))}) AND ATTR_NAME = 'program_name'"
+        " AND ATTR_VALUE = %s",
+        (*sessions, WATCHER),
     )
-    return bool(program == WATCHER)
+    return {row["id"] for row in rows}
 
 
 def end_sessions(conn: Connection, remaining: Callable[[], frozenset[int]], *, timeout: float) -> bool:

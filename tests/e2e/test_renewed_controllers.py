@@ -144,8 +144,10 @@ def fenced_by_its_watchdog(stage: Stage, status: ClusterStatus) -> HistoryEntry:
         wait_until(lambda: session_of(conn, watchdog) not in (None, session), what="the watchdog has logged in again")
     for name in stage.sandbox.layout.names:
         stage.sandbox.kill(name, Target.CONTROLLER)
+    stage.sandbox.partition([[old]], one_way=False)  # else the failsafe would keep it writable
     noted = WatchdogFiles(HostLayout(stage.cluster.inventory.host(old).directory).state).fencings
-    wait_until(lambda: noted.exists() and noted.stat().st_size > 0, what="its watchdog has fenced it", timeout=60)
+    wait_until(lambda: noted.exists() and '"fenced"' in noted.read_text(), what="its watchdog has fenced", timeout=60)
+    stage.sandbox.heal()
     for name in stage.sandbox.layout.names:
         stage.sandbox.start(name, Target.CONTROLLER)
     stage.wait_healthy()

@@ -101,7 +101,7 @@ def newest_of(stage: Stage, kind: str) -> HistoryEntry | None:
 
 
 def test_controller_killed_for_good(stage: Stage) -> None:
-    """Nothing restarts it. The watchdog fences mysqld at the end of the lease."""
+    """Nothing restarts it. The others fail over, which ends the failsafe, and mysqld is fenced."""
     old = stage.healthy_primary()
     with stage.writing() as writer, clients_of(stage, old):
         stage.sandbox.kill(old, Target.CONTROLLER)

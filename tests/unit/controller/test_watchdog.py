@@ -192,3 +192,17 @@ def test_the_watchdog_loads_only_what_fencing_needs() -> None:
     code = "import sys, raftctl.controller.watchdog.watchdog; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
     assert not {"msgspec", "asyncio", "raftctl.mysql.accounts", "raftctl.cluster.gtid"} & set(loaded.stdout.split())
+
+
+def test_the_failsafe_puts_fencing_off_but_never_brings_it_forward() -> None:
+    watch = watch_after(renewal(sent=10.0))
+    assert [watch.look_is_due(now) for now in (11.9, 12.0)] == [False, True]
+    watch.failsafe_until = 13.0
+    assert [watch.fencing_is_due(now) for now in (13.9, 14.0)] == [False, True]
+    watch.failsafe_until = 20.0
+    assert [watch.fencing_is_due(now) for now in (19.9, 20.0)] == [False, True]
+    assert [watch.is_failsafe(now) for now in (13.9, 14.0, 20.0)] == [False, True, False]
+
+
+def test_a_read_only_server_needs_no_failsafe() -> None:
+    assert not watch_after(renewal(sent=10.0, writable=False)).look_is_due(20.0)
