@@ -8,8 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.client.dial import api_of
-from raftctl.errors import RaftctlError
+from raftctl.client.dial import CallError, api_of
 from raftctl.mysql.client import connect
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage, clients_of
@@ -46,7 +45,7 @@ def is_read_only(stage: Stage, member: str) -> bool:
 
 def is_primary_for_haproxy(stage: Stage, member: str) -> bool:
     api = api_of(stage.cluster.inventory)
-    with contextlib.suppress(RaftctlError):  # it is starting
+    with contextlib.suppress(CallError):  # it is starting
         return api.call(stage.cluster.inventory.members()[member], "GET", "/primary", timeout=10.0).status == 200
     return False
 
