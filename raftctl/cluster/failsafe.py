@@ -53,14 +53,19 @@ def permitted_until(terms: Terms, before: Look, after: Look) -> float | None:
     live = [one for one in after.receivers if one.confirmed_bytes > known.get(one.connection, float("inf"))]
     receiving = {one.server_uuid for one in live}
     acknowledging = {one.server_uuid for one in live if one.acknowledges}
-    outsiders = sum(one.acknowledges and one.server_uuid not in terms.data_members.servers for one in after.receivers)
     are_met = (
-        after.waits_for - outsiders >= terms.sync_set.needed
+        needs_members(terms, after)
         and _is_reached(terms.sync_set, acknowledging)
         and _is_reached(terms.data_members, receiving)
         and _is_reached(terms.members, receiving)
     )
     return before.at + terms.seconds if are_met else None
+
+
+def needs_members(terms: Terms, look: Look) -> bool:
+    """Whether each commit needs k members, whatever outsiders acknowledge. If not, any permission ends at once."""
+    outsiders = sum(one.acknowledges and one.server_uuid not in terms.data_members.servers for one in look.receivers)
+    return look.waits_for - outsiders >= terms.sync_set.needed
 
 
 def _is_reached(quorum: Quorum, servers: set[str]) -> bool:

@@ -178,7 +178,7 @@ class MemberRow(msgspec.Struct, frozen=True):
     """One member.
 
     `role`: data, witness or async. `address`: its Raft address. `via`: how it was reached, None if unreachable.
-    `lease_seconds`: how long the primary may stay writable without hearing from the leader.
+    `lease_seconds`: the rest of the primary's lease. At 0, only the failsafe can keep it writable (rule R14).
     `note`: what its controller does now. `vote`: voter, learner or none in Raft."""
 
     name: str

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.failsafe import Look, Quorum, Receiver, Terms, permitted_until
+from raftctl.cluster.failsafe import Look, Quorum, Receiver, Terms, needs_members, permitted_until
 from raftctl.controller.process import clock
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_progress
@@ -64,7 +64,9 @@ class Failsafe:
                 logger.warning("the failsafe cannot tell who receives from this mysqld: %s", error)
             self._error = str(error)
             return
-        if self._before is not None and (until := permitted_until(terms, self._before, look)) is not None:
+        if not needs_members(terms, look):
+            self.until = float("-inf")
+        elif self._before is not None and (until := permitted_until(terms, self._before, look)) is not None:
             self.until = max(self.until, until)
         self._before, self._error = look, ""
 

@@ -21,6 +21,7 @@ _WAITS_FOR: Final = f"""
 SELECT @@GLOBAL.port AS port, @@GLOBAL.rpl_semi_sync_source_wait_for_replica_count * (
   VARIABLE_VALUE = 'ON' AND @@GLOBAL.rpl_semi_sync_source_enabled AND @@GLOBAL.rpl_semi_sync_source_wait_no_replica
   AND @@GLOBAL.rpl_semi_sync_source_timeout > {_DAY_MS} AND @@GLOBAL.rpl_semi_sync_source_wait_point = 'AFTER_SYNC'
+  AND @@GLOBAL.sync_binlog = 1 AND @@GLOBAL.innodb_flush_log_at_trx_commit = 1
   AND NOT @@GLOBAL.read_only AND NOT @@GLOBAL.offline_mode) AS acks
 FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status'
 """  # noqa: S608 (a constant)
@@ -36,7 +37,7 @@ class DumpThread(NamedTuple):
 
 
 class Source(NamedTuple):
-    """`waits_for`: the acknowledgements that a commit needs. 0 if it may give up, or if the server takes no writes."""
+    """`waits_for`: the acknowledgements that a commit needs. 0 without writes, or if rule R2 does not hold."""
 
     port: int
     waits_for: int

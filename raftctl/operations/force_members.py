@@ -213,7 +213,7 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     """Refuse if a lost member is back since `plan` was made. Its new writes could be lost.
 
     The caller must stop the surviving controllers first. Otherwise they could renew the old primary's lease.
-    Lost members that come back could renew it too, but only if they are a majority.
+    Lost members could renew it too, or keep its failsafe going, but only if they are a majority.
     With semi-sync, this function also stops the receiver threads of the surviving replicas.
     Raises RefusedError, MySQLError."""
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
@@ -365,7 +365,8 @@ def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
     if away:
         lines.append(
             f"exclude {', '.join(away)}. Start them ONLY when they can reach {plan.survivors[0]}: then they join "
-            "again by themselves. If you start them earlier, they might continue the old cluster and accept writes"
+            "again by themselves. If you start them earlier, they might continue the old cluster and accept writes. "
+            "If they still run, switch them off: their primary may accept writes even without a controller"
         )
     return lines
 

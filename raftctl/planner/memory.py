@@ -74,6 +74,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
 
     confirmed: bool  # the controller has caught up with the leader. Read it before the probe, like the cluster state
     lease_valid: bool = False
+    was_primary: bool = False  # the controller's last process ended as the primary's
     incomplete: bool = False
     unverified: bool = False
     errant: GTIDSet = GTIDSet()
@@ -170,6 +171,9 @@ class Memory:
             self._may_commit = not seen.has_no_client_waiting
             plan = rules.decide_local(state, self._me, seen, context)
             plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
+            if known.was_primary and not known.confirmed and state.primary != self._me and seen.writable:
+                # `state` may be a snapshot from before this member's promotion. Lease and failsafe decide (R7, R14).
+                plan = LocalPlan(note="waits for the controllers' quorum")
             applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
             is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
             if is_blocked and not any(map(closes, plan.actions)):

@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
 SETTINGS = ()
-LEASE_SECONDS = 4.0
+LEASE_SECONDS = 4.4
 
 
 @pytest.fixture(autouse=True)
@@ -51,7 +51,11 @@ def is_primary_for_haproxy(stage: Stage, member: str) -> bool:
 
 
 def test_writes_go_on_without_controllers(stage: Stage) -> None:
-    """First by the watchdog, then by a new watchdog, then by a controller that has no majority and no watchdog."""
+    """First by the watchdog, then by a new watchdog, then by a controller that has no majority and no watchdog.
+
+    That controller starts from a snapshot in which another member is the primary."""
+    assert stage.raftctl("config", "set", "raft.election_timeout=1100ms", "--yes").returncode == 0
+    stage.switch_over()
     before, names = stage.wait_healthy(), stage.sandbox.layout.names
     primary, count = before.primary, len(stage.history())
     others = [name for name in names if name != primary]

@@ -21,7 +21,7 @@ import pytest
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.failsafe import Look, Receiver, permitted_until
+from raftctl.cluster.failsafe import Look, Receiver, needs_members, permitted_until
 from raftctl.cluster.state import ClusterState, MemberRole, Settings
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import choose
@@ -190,3 +190,9 @@ def test_it_holds_with_a_bare_majority(state: ClusterState) -> None:
 @pytest.mark.parametrize("state", [a_state(required_acks=0), a_state(primary="db2"), *missed(a_state())])
 def test_only_a_primary_that_waits_for_acknowledgements_has_terms(state: ClusterState) -> None:
     assert Rules().terms(state) is None
+
+
+def test_a_new_outsider_ends_the_permission_unless_commits_wait_for_it() -> None:
+    state = a_state()
+    looks = (look(state, 1, (), outsiders=1, extra_acks=extra) for extra in (0, 1))
+    assert [needs_members(Rules().terms(state), one) for one in looks] == [False, True]

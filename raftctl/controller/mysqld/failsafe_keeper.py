@@ -29,7 +29,9 @@ class FailsafeKeeper:
         self._lease = lease
         self._is_current = is_current
         self._is_writable = is_writable
-        self._failsafe = Failsafe(context.endpoint, WatchdogFiles(context.directory).failsafe)
+        terms_file = WatchdogFiles(context.directory).failsafe
+        self._failsafe = Failsafe(context.endpoint, terms_file)
+        self.has_inherited = terms_file.exists()  # this member was the primary when the last process ended
         self._agreed: list[Terms | None] = []  # what this process has written; empty at first
         self._is_told = False
         self._changed = context.log.watch()
@@ -63,14 +65,16 @@ class FailsafeKeeper:
         reports = self._context.reports() if state.primary == self._context.me else {}
         uuids = {name: report.observation.server_uuid for name, report in reports.items() if report.observation}
         terms = terms_for(state, self._context.me, uuids)
-        if self._agreed == [terms]:
-            return
+        unheard = set(state.sync_set) - {*state.locked, *uuids}
+        if self._agreed == [terms] or (terms is not None and unheard and self.has_inherited):
+            return  # the last process knew the UUIDs of members whose controllers are still down
         try:
             await asyncio.get_running_loop().run_in_executor(self._failsafe.executor, self._failsafe.agree, terms)
         except OSError as error:  # a full disk must not end the controller; earlier terms are still safe
             logger.debug("cannot write the failsafe's terms: %s", error.strerror)
+            self._agreed = []
         else:
-            self._agreed = [terms]
+            self._agreed, self.has_inherited = [terms], False
 
     def _tell(self, ttl: float) -> None:
         if self.left() and self._lease.is_over(self._context.clock(), ttl=ttl) and not self._is_told:

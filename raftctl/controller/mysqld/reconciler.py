@@ -285,6 +285,7 @@ class MysqldReconciler:
         return msgspec.structs.replace(
             known,
             lease_valid=self._lease_valid(),
+            was_primary=self.failsafe.has_inherited,
             incomplete=copy is Copy.INCOMPLETE,
             unverified=copy is Copy.UNVERIFIED,
             errant=self.errant.known,

@@ -74,6 +74,8 @@ def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
 def _no_quorum(state: ClusterState, member: str, why: str) -> Explanation:
     cause = f"the controllers have no majority: {why}"
     stop = f"{cause}. So {state.primary} is fenced within {state.settings.lease_ttl:g} s"
+    if state.required_acks:
+        stop += ", unless it and the replicas that still receive from it are a majority"
     again = "writes resume when a majority is back. If the majority is permanently lost, run `raftctl force-members`"
     return Explanation(member, role_of(state, member), serving=False, outcome=(stop, again), cause=cause)
 

@@ -34,7 +34,7 @@ from raftctl.planner.view import ClusterView
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far
-LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, the watchdog has fenced mysqld or the controller is back
+LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, a controller that can restart is back
 APPLY_SECONDS = 5.0  # a new primary that takes longer to apply what it received may be replaced
 
 
@@ -61,7 +61,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     There are four possible reasons:
     - The primary stalls, and no other member could commit in its place.
     - The primary's mysqld is dead, but a restart is probably quicker than a failover.
-    - The primary's controller is silent, but mysqld still sends heartbeats and its lease has not expired.
+    - The primary's controller is silent, but mysqld still sends heartbeats, and the controller may be restarting.
     - mysqld still sends heartbeats, and a recent failover had the same cause (`failover.cooldown`)."""
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
@@ -72,9 +72,9 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     if diagnosis.cause is Cause.WRITES_LOST or not witnesses:
         return None
     heard = f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
-    silence = silence_seconds(view, state.primary)
+    silence = min(silence_seconds(view, state.primary), _replicas_heard_seconds(state, view))
     if diagnosis.cause is Cause.HOST_SILENT and silence < LEASE_MARGIN * state.settings.lease_ttl:
-        why = f"{heard}; failover waits until the primary's permission to accept writes has expired"
+        why = f"{heard}; failover waits some seconds for the controller to restart"
         return Refusal(Reason.STILL_HEARD, why, state.primary)
     left = state.settings.failover_cooldown - view.failover_seconds
     if state.failover_cause == diagnosis.cause.value and left > 0:
@@ -84,6 +84,12 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
             f"{heard}; the last failover had the same cause, so failover.cooldown ({cooldown:g} s) must pass first",
         )
     return None
+
+
+def _replicas_heard_seconds(state: ClusterState, view: ClusterView) -> float:
+    """Return how long enough replicas for a failover have been reporting. All controllers may just be returning."""
+    heard = sorted(view.members[m].heard_seconds for m in state.sync_set if m != state.primary and view.up(state, m))
+    return min(heard[-max(state.fence_quorum(), 1) :], default=0.0)
 
 
 def _could_go_on(state: ClusterState, view: ClusterView) -> list[str]:
@@ -269,7 +275,7 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     - One election timeout. During this time, an old leader without a majority can still grant a lease.
     - The duration of that lease.
     - One more lease duration. If the previous primary's controller restarts, writes can continue that long.
-    And the failsafe lasts for one lease after the replicas have stopped receiving (rule R14).
+    And the failsafe lasts for one lease after the replicas have stopped, plus one after a restart (rule R14).
     Both times are multiplied by 1.25, because clocks may run at different speeds."""
     # A lease from before `raft.election_timeout` was lowered may still run.
     timeout = max(state.settings.election_timeout, view.lease_timeout)
@@ -278,7 +284,7 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     if down and down.epoch == state.epoch and down.mysql and down.mysql.state is MySQLState.DOWN:
         return True  # its controller knows the new epoch and will not enable writes again
     stopped = [seen.fenced_seconds for seen in view.members.values() if seen.report.fenced_epoch == state.epoch]
-    if min(stopped, default=float("inf")) < 1.25 * settings.lease_ttl:
+    if min(stopped, default=float("inf")) < 1.25 * 2 * settings.lease_ttl:
         return False
     return view.version_seconds >= 1.25 * (2 * settings.lease_ttl + settings.election_timeout)
 

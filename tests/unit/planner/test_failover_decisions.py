@@ -578,3 +578,14 @@ def test_a_replica_that_has_applied_everything_replaces_a_slow_target() -> None:
 def test_a_promotion_target_gets_time_to_apply(view: ClusterView) -> None:
     command = decide(APPLYING, view).command
     assert not isinstance(command, c.BeginFailover)
+
+
+@pytest.mark.parametrize(("heard_seconds", "begins"), [(1.0, False), (6.0, True)])
+def test_controllers_that_return_one_by_one_wait_for_the_primarys(heard_seconds: float, begins: bool) -> None:
+    """The leader has run alone for long. Only now could it fail over."""
+    state = a_state()
+    hears = a_replica(channel=a_channel(heard_seconds=0.05))
+    view = a_view(state, reports=[a_report(m, state=state, seen=hears) for m in ("db2", "db3")], missing=["db1"])
+    members = view.members | {"db3": msgspec.structs.replace(view.members["db3"], heard_seconds=heard_seconds)}
+    decided = consider_failover(state, msgspec.structs.replace(view, members=members))
+    assert isinstance(decided, c.BeginFailover) is begins, decided
