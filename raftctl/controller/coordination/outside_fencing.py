@@ -75,10 +75,10 @@ class OutsideFence:
             outcome, fenced = await self._through_others(state)
         detail: dict[str, str | int | float | bool] = {"mysql": outcome}
         again = self.state().primary == member.name  # if it is the primary again, the hook must not switch it off
-        if not fenced and not again and (program := self.hooks.programs.get("fence")):
+        if not fenced and not again and "fence" in self.hooks.programs:
             host = split_address(member.raft)[0]
             about = {"RAFTCTL_FENCE_MEMBER": member.name, "RAFTCTL_FENCE_ADDRESS": host}
-            status, outcome = await self.hooks.run("fence", program, state, about)
+            status, outcome, _ = await self.hooks.run("fence", state, about)
             fenced, detail["hook"] = status == 0, outcome
         why = f"{'fenced' if fenced else 'not reached'}: {outcome}"
         logger.warning("tried to fence %s from another host; %s", member.name, why)

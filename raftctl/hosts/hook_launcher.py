@@ -1,0 +1,110 @@
+"""Start the operator's programs (hooks) on this host, outside the restrictions of the controller's unit.
+
+Each run is a transient systemd service. Its request and its result are files (see `hook_process`), for three reasons:
+- systemd never sees the operator's text, so it cannot expand `$` or `%` in it.
+- `systemd-run --wait` and `--pipe` need D-Bus, which may be gone during a shutdown. Without them, it talks to PID 1.
+- The next controller finds the result, if this one dies."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import fcntl
+import json
+import math
+import os
+import sys
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from raftctl.errors import HostError
+from raftctl.hosts import hook_process
+from raftctl.hosts.systemd import run_here
+
+RUN_DIRECTORY: Final = Path("/run/raftctl-hooks")  # in memory: a full disk is a reason for a failover
+SPARE_SECONDS: Final = 10.0  # beyond a hook's deadline, to start and to kill it
+_POLL_SECONDS: Final = 0.05
+_UNIT_PROPERTIES: Final = (
+    "Type=forking",  # the start ends with the hook; the unit stays for as long as a daemon of the hook does
+    "GuessMainPID=no",
+    "DefaultDependencies=no",  # it may start while the host shuts down
+    "User=root",  # sets HOME, USER and LOGNAME
+    "TimeoutStopSec=2s",
+)
+
+
+class Outcome(NamedTuple):
+    """How a hook ended, as an exit status and as one line. `began` is False if this host could not even try it."""
+
+    status: int
+    text: str
+    began: bool = True
+
+
+@dataclasses.dataclass(frozen=True)
+class HookLauncher:
+    """Runs hooks, with systemd or as plain processes. Its methods block. `name` identifies one run."""
+
+    directory: Path
+    with_systemd: bool = False
+
+    def run(self, name: str, program: str, variables: Mapping[str, str], seconds: float) -> Outcome:
+        """Run `program`, and kill it with its children after `seconds`. Never raises."""
+        path = self.directory / name
+        search = {} if self.with_systemd else {"PATH": os.environ.get("PATH", os.defpath)}
+        request = {
+            "program": program,
+            "variables": {**search, **variables},
+            "seconds": seconds,
+            "inherits": self.with_systemd,
+        }
+        try:
+            self.directory.mkdir(mode=0o700, exist_ok=True)
+            path.write_text(json.dumps(request))
+            done = run_here(self._command(path, seconds), seconds + SPARE_SECONDS)
+        except HostError as error:
+            why, seconds = str(error), 0.0
+        except OSError as error:
+            why = f"cannot write in {self.directory}: {error.strerror}"
+        else:  # systemd-run also ends when systemd restarts itself, while the hook goes on
+            why = done.stderr.decode(errors="replace").strip().partition("\n")[0] or f"exit status {done.status}"
+        return self.collect(name, seconds) or Outcome(hook_process.NO_STATUS, f"cannot run it: {why}", began=False)
+
+    def collect(self, name: str, seconds: float) -> Outcome | None:
+        """Wait up to `seconds` for a run to end, and remove its files. Return None if it has left no result."""
+        path = self.directory / name
+        result = self.directory / (name + hook_process.RESULT_SUFFIX)
+        try:
+            _wait_until_unlocked(path, time.monotonic() + seconds)
+            return Outcome(**json.loads(result.read_bytes()))
+        except (OSError, ValueError):
+            return None
+        finally:
+            for file in (path, result):
+                with contextlib.suppress(OSError):
+                    file.unlink()
+
+    def _command(self, path: Path, seconds: float) -> list[str]:
+        command = [sys.executable, "-I", "-S", hook_process.__file__, str(path)]
+        if not self.with_systemd:
+            return command
+        limit = f"TimeoutStartSec={math.ceil(seconds + SPARE_SECONDS / 2)}s"  # in case the hook's parent hangs
+        return [
+            *("systemd-run", "--quiet", "--no-ask-password", "--collect"),
+            *(f"--unit=raftctl-hook-{path.name}.service", "--description=raftctl hook"),
+            *(f"--property={one}" for one in (*_UNIT_PROPERTIES, limit)),
+            *command,
+        ]
+
+
+def _wait_until_unlocked(path: Path, deadline: float) -> None:
+    with path.open("rb") as file:
+        while time.monotonic() < deadline:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                time.sleep(_POLL_SECONDS)
+            else:
+                return

@@ -1,0 +1,85 @@
+"""The parent process of one hook: `python -I -S hook_process.py REQUEST`. Standard library only.
+
+It runs the program that the JSON file REQUEST names, kills it at its deadline, and writes REQUEST.result. So none of
+this depends on the controller, which may die meanwhile. REQUEST is locked for as long as the hook runs."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+RESULT_SUFFIX = ".result"
+NO_STATUS = -1  # the program did not start, or did not end by itself
+_OUTPUT_BYTES = 500
+_PIPE_BYTES = 1 << 20  # one read empties a pipe
+_POLL_SECONDS = 0.02
+
+
+def main(path: str) -> int:
+    """Return 1 if the hook was killed. systemd then ends all that it has started, also in other sessions."""
+    with contextlib.suppress(OSError):  # systemd has done it
+        os.setsid()
+    with Path(path).open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        if Path(path + RESULT_SUFFIX).exists():
+            return 0
+        request = json.load(file)
+        inherited = dict(os.environ) if request["inherits"] else {}
+        if inherited.get("LC_CTYPE") == "C.UTF-8":  # Python sets it for itself
+            del inherited["LC_CTYPE"]
+        _write(path, NO_STATUS, "interrupted")
+        try:
+            status, output = _run(request["program"], inherited | request["variables"], request["seconds"])
+        except (OSError, ValueError) as error:
+            _write(path, NO_STATUS, f"cannot run it: {getattr(error, 'strerror', None) or error}")
+            return 0
+        words = "".join(c if c.isprintable() else " " for c in output.decode(errors="replace")).split()
+        last = f": {' '.join(words)}" if words and status != 0 else ""
+        if status is None:
+            _write(path, NO_STATUS, f"killed after {request['seconds']:g} s{last}")
+            return 1
+        _write(path, status, f"exit status {status}{last}")
+        return 0
+
+
+def _run(program: str, environment: dict[str, str], seconds: float) -> tuple[int | None, bytes]:
+    """Return the exit status, None after the deadline, and the end of the output."""
+    deadline = time.monotonic() + seconds
+    pipe, writing = os.pipe()
+    process = subprocess.Popen(
+        [program], env=environment, stdin=subprocess.DEVNULL, stdout=writing, stderr=writing, start_new_session=True
+    )
+    output = b""
+    while True:
+        status = process.poll()
+        if select.select([pipe], [], [], _POLL_SECONDS if status is None else 0)[0]:
+            output = (output + os.read(pipe, _PIPE_BYTES))[-_OUTPUT_BYTES:]
+        if status is not None:
+            break
+        if time.monotonic() >= deadline:
+            os.killpg(process.pid, signal.SIGKILL)
+            return None, output
+    os.close(writing)
+    if not select.select([pipe], [], [], 0)[0] or os.read(pipe, _PIPE_BYTES):
+        # A daemon has inherited the pipe. Without a reader, its next line of output would end it.
+        with contextlib.suppress(OSError):
+            subprocess.Popen(["/bin/cat"], stdin=pipe, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    return status, output
+
+
+def _write(path: str, status: int, text: str) -> None:
+    draft = Path(f"{path}.new")
+    draft.write_text(json.dumps({"status": status, "text": text}))
+    draft.replace(path + RESULT_SUFFIX)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))
