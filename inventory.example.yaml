@@ -47,9 +47,10 @@ all:
             # admin_password_file: /root/.mysql-password   # example; mode 0600. Or set
                                                # RAFTCTL_MYSQL_PASSWORD; neither for socket authentication
 
-          # hooks:                             # example: your programs on the hosts. after_promote runs on the new primary and
-                                               # gets $RAFTCTL_PRIMARY, $RAFTCTL_PREVIOUS_PRIMARY, $RAFTCTL_PRIMARY_ADDRESS, $RAFTCTL_EPOCH
-            # after_promote: /etc/raftctl/hooks/after_promote
+          # hooks:                             # example: your programs on the hosts. They run as root: see docs/hooks.md
+            # before_switchover: /etc/raftctl/hooks/before_switchover  # on the primary; it can refuse
+            # after_demote: /etc/raftctl/hooks/after_demote            # on the old primary, once it accepts no writes
+            # after_promote: /etc/raftctl/hooks/after_promote          # on the new primary, once it accepts writes
             # fence: /etc/raftctl/hooks/fence  # runs where the Raft leader is, when neither controller nor mysqld of a
                                                # lost primary answers: $RAFTCTL_FENCE_MEMBER, $RAFTCTL_FENCE_ADDRESS
 

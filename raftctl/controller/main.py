@@ -67,6 +67,7 @@ async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path:
             logger.warning("restarting, to join the cluster again after `raftctl force-members`")
         elif not running.done():
             logger.info("stopping")
+            await node.role_hooks.leave()  # in a shutdown, the network goes next
             node.leave()
         for task in (running, stopping, superseded, watchdog):
             task.cancel()

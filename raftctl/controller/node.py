@@ -37,6 +37,8 @@ from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.operations import OperationResult, no_quorum, outcome_unknown
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
+from raftctl.controller.coordination.role_hooks import RoleHooks
+from raftctl.controller.coordination.switchover_hook import SwitchoverHook
 from raftctl.controller.fencing import own_endpoint
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
@@ -55,6 +57,7 @@ from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.mysql.users import ADMIN_USER, FENCER_USER
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
+from raftctl.planner.role_hooks import Standing, standing
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 from raftctl.raftnode.transport import Address
@@ -123,14 +126,8 @@ class Node:
         )
         self._events: EventKeeper | None = None
         self.reconciler, self.watchdog = self._make_mysqld_parts()
-        hooks = Hooks(
-            me=self.name,
-            programs=config.hooks,
-            is_current=lambda: self._confirmed,
-            history=self.history,
-            is_writable=self._is_writable,
-        )
-        self.log.listen(hooks.state_changed)
+        hooks = Hooks.of(config)
+        self.role_hooks, self._switchover_hook = self._make_hooks(hooks)
         self._outside_fence = OutsideFence(
             me=self.name,
             password=partial(self._password, FENCER_USER) if self._secrets_file is not None else None,
@@ -176,6 +173,28 @@ class Node:
             clock=clock.now,
         )
 
+    def _make_hooks(self, hooks: Hooks) -> tuple[RoleHooks, SwitchoverHook]:
+        role_hooks = RoleHooks(
+            hooks=hooks,
+            history=self.history,
+            directory=self._directory,
+            cluster_id=self.config.cluster_id,
+            state=lambda: self.log.state,
+            is_current=lambda: self._confirmed,
+            standing=self._standing,
+        )
+        self.log.listen(role_hooks.state_changed)
+        switchover_hook = SwitchoverHook(
+            hooks=hooks,
+            leader=self.leader,
+            state=lambda: self.log.state,
+            leader_name=lambda: self.raft.status().leader,
+            ask=self.questions.before_switchover,
+            earlier_hooks=role_hooks.finished,
+        )
+        self.questions.switchover = switchover_hook.serve
+        return role_hooks, switchover_hook
+
     def _make_mysqld_parts(self) -> tuple[MysqldReconciler | None, WatchdogLink | None]:
         mysql, services = self.config.mysql, self.config.services
         if mysql is None:
@@ -202,7 +221,7 @@ class Node:
             context,
             lease=self.lease,
             show=lambda certificate: self.requests.ask(messages.ShowCertificate(certificate)),
-            on_change=self._reporter.report_now,
+            on_change=self._mysqld_changed,
             returns=self._current.incarnation > incarnation.FIRST,
         )
         self._events = EventKeeper(context, report=self.report, ask=self.questions.events_of)
@@ -267,6 +286,7 @@ class Node:
             "reporting": self._reporter.run,
             "writing history": partial(self.history.write, self.requests.ask),
             "leading": self.leader.run,
+            "running hooks": self.role_hooks.run,
             "confirming the state": self._confirm,
             "checking introduced hosts": partial(check_guests, self.known, self.raft),
         }
@@ -385,9 +405,11 @@ class Node:
                 return leader
         return ""
 
-    async def carry_out(self, request: PlannedRequest, *, dry_run: bool) -> OperationResult:
+    async def carry_out(
+        self, request: PlannedRequest, *, dry_run: bool, is_wanted: Callable[[], bool] = lambda: True
+    ) -> OperationResult:
         """Carry out an operator's request as the leader. Never raises, even if the leadership is lost."""
-        return await _result(self.leader.carry_out(request, dry_run=dry_run))
+        return await _result(self._switchover_hook.carry_out(request, dry_run=dry_run, is_wanted=is_wanted))
 
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` as the leader. A failure is returned in the result, not raised."""
@@ -401,9 +423,20 @@ class Node:
             raise MySQLError("a witness has no mysqld")
         return await self.reconciler.holdings(member, for_clone)
 
-    def _is_writable(self) -> bool:
-        seen = self.reconciler.observation if self.reconciler is not None else None
-        return seen is not None and seen.writable
+    def _standing(self) -> Standing:
+        if (mysqld := self.reconciler) is None:
+            return Standing.CLOSED
+        return standing(
+            self.log.state,
+            self.report(),
+            confirmed=self._confirmed,
+            is_open_primary=mysqld.is_open_primary,
+            may_be_writable=mysqld.may_be_writable,
+        )
+
+    def _mysqld_changed(self) -> None:
+        self._reporter.report_now()
+        self.role_hooks.look()
 
     async def _fence_lost(self, epoch: int) -> tuple[str, bool]:
         return await self._outside_fence.serve(epoch)

@@ -53,7 +53,7 @@ GROUP_SETTINGS = {f"group.{name}": f"group_{name}" for name in CHANGEABLE}  # on
 _CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
 _CONNECTIONS = re.compile(r"(?:ansible\.(?:builtin|legacy)\.)?(local|ssh|smart|paramiko|paramiko_ssh)")
-_HOOKS = ("after_promote", "fence")
+_HOOKS = ("before_switchover", "after_demote", "after_promote", "fence")
 
 
 def find_inventory(

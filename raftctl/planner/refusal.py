@@ -52,6 +52,7 @@ class Reason(enum.StrEnum):
     INVALID_MEMBER = "invalid-member"
     INVALID_SETTINGS = "invalid-settings"
     NEEDS_UPGRADE = "needs-upgrade"
+    HOOK_REFUSED = "hook-refused"
     RAFT_REFUSED = "raft-refused"
     NOT_SUPPORTED = "not-supported"  # by this engine
 

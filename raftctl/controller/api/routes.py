@@ -195,7 +195,11 @@ class Api:
         async def handle(request: web.Request) -> web.StreamResponse:
             dry_run = is_dry_run(request)
             body = await read_body(request, kind)
-            return await self._on_leader(lambda: self._node.carry_out(body, dry_run=dry_run))
+
+            def is_wanted() -> bool:
+                return request.transport is not None and not request.transport.is_closing()
+
+            return await self._on_leader(lambda: self._node.carry_out(body, dry_run=dry_run, is_wanted=is_wanted))
 
         return handle
 

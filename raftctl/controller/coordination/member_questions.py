@@ -20,6 +20,7 @@ from raftctl.controller.coordination.messages import (
     Holdings,
     MemberAnswer,
     MemberQuestion,
+    PlannedSwitchover,
 )
 from raftctl.errors import MySQLError
 
@@ -31,13 +32,15 @@ class MemberQuestions:
     """Asks other members, and answers their questions.
 
     Four callbacks give the answers: `holdings` returns the GTIDs of this host's mysqld or raises MySQLError, `fence`
-    fences the old primary, `facts` returns the content of `GET /v1/member`, and `events` is `EventKeeper.answer`."""
+    fences the old primary, `facts` returns the content of `GET /v1/member`, and `events` is `EventKeeper.answer`.
+    `switchover` is `SwitchoverHook.serve`."""
 
     send: Callable[[str, bytes], bool]
     holdings: Callable[[str, bool], Awaitable[GTIDSet]]
     fence: Callable[[int], Awaitable[tuple[str, bool]]]
     facts: Callable[[], MemberFacts]
     events: Callable[[], EventList | None] = lambda: None
+    switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
 
     def __post_init__(self) -> None:
         self._calls = Calls[MemberAnswer](self.send)
@@ -65,6 +68,13 @@ class MemberQuestions:
         """Return the primary's scheduled events, None if it does not tell them. See `Facts`."""
         return (await self._ask(primary, Facts(events=True))).events
 
+    async def before_switchover(
+        self, member: str, planned: PlannedSwitchover, timeout: float
+    ) -> tuple[bool, str] | None:
+        """Return whether the hook of `member` agrees, and how it ended. None if it has no such hook."""
+        answer = await self._ask(member, Facts(switchover=planned), timeout)
+        return None if answer.facts else (answer.done, answer.text)
+
     async def _ask(self, member: str, question: MemberQuestion, timeout: float = ANSWER_SECONDS) -> MemberAnswer:
         answer = None
         with contextlib.suppress(TimeoutError):
@@ -83,7 +93,9 @@ class MemberQuestions:
             case FenceLost(epoch):
                 text, done = await self.fence(epoch)
                 return MemberAnswer(ask.request_id, done=done, text=text)
-            case Facts(events):
+            case Facts(events, planned):
+                if planned and self.switchover and (verdict := await self.switchover(member, planned)):
+                    return MemberAnswer(ask.request_id, done=verdict[0], text=verdict[1])
                 if events:
                     return MemberAnswer(ask.request_id, done=True, events=self.events())
                 return MemberAnswer(ask.request_id, done=True, facts=self.facts())

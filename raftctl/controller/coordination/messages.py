@@ -93,12 +93,23 @@ class FenceLost(msgspec.Struct, frozen=True, tag="fence-lost"):
     epoch: int
 
 
+class PlannedSwitchover(msgspec.Struct, frozen=True):
+    """A switchover that `by` has requested in `epoch`, and that has not begun."""
+
+    epoch: int
+    target: str
+    by: str
+
+
 class Facts(msgspec.Struct, frozen=True, tag="facts"):
     """Ask a member for its state. The answer is the same as for `GET /v1/member`.
 
-    With `events`, a replica asks the primary for its scheduled events instead. Release 1.0.0 ignores that field."""
+    With `events`, a replica asks the primary for its scheduled events instead. Release 1.0.0 ignores that field.
+    With `switchover`, the leader asks the member to run its hook `before_switchover`. A member without that hook
+    answers with its state, as 1.0.0 does."""
 
     events: bool = False
+    switchover: PlannedSwitchover | None = None
 
 
 MemberQuestion = Holdings | FenceLost | Facts

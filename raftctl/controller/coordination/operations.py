@@ -26,6 +26,7 @@ class OperationResult(msgspec.Struct, frozen=True):
     plan: tuple[str, ...] = ()
     index: int = 0  # the index of the Raft log entry
     target: str = ""
+    hook_seconds: float = 0.0  # of a plan: how long the request may wait for the hook `before_switchover`
 
 
 def refused(refusals: list[Refusal]) -> OperationResult:
