@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from typing import TYPE_CHECKING, Annotated
 
@@ -13,7 +14,7 @@ from raftctl.cli.history import why_given_up
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
 from raftctl.cli.progress import shown
-from raftctl.cli.render import result
+from raftctl.cli.render import line, result
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 
 if TYPE_CHECKING:
@@ -66,17 +67,20 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
     request = SwitchoverRequest if kind == "switchover" else FailoverRequest
     body = request(target=to, by=requester())
     plan = cluster.post(before, f"/v1/{kind}?dry_run=1", body, timeout)
+    if kind == "switchover" and "before_switchover" in cluster.inventory.hooks and not plan.get("hook_seconds"):
+        text = "the leader does not have hooks.before_switchover, so it will not run: run `raftctl bootstrap` first"
+        line(text, "yellow", label="warning: ", file=sys.stderr)
     question = f"Carry out this {kind} of {cluster.name}?"
     if not approved(question, plan.get("plan", []), options.output, dry_run=dry_run, yes=yes):
         return
     if kind == "switchover":  # name the target: a request that arrives twice must not change the primary twice
         body = request(target=to or plan.get("target"), by=body.by)
-    began = time.monotonic()
+    began, hook_seconds = time.monotonic(), float(plan.get("hook_seconds", 0))
     with shown(lines=False) as progress:
         progress(f"{kind} of {cluster.name}")
-        index = int(cluster.post(before, f"/v1/{kind}", body, timeout).get("index", 0))
+        index = int(cluster.post(before, f"/v1/{kind}", body, timeout + hook_seconds).get("index", 0))
         progress(f"{kind} of {cluster.name} is running")
-        after = _wait(cluster, before, index, began + timeout)
+        after = _wait(cluster, before, index, (time.monotonic() if hook_seconds else began) + timeout)
     if after is None:
         raise RaftctlError(
             f"the {kind} of {cluster.name} has not finished after {timeout:g} s; it continues in the background",

@@ -324,6 +324,7 @@ class _Request:
         self.name = body.member.name if isinstance(body, AddRequest) else body.name
         self._body = msgspec.structs.replace(body, by=requester())
         self._index = 0
+        self._hook_seconds = 0.0
 
     def state(self) -> ClusterState:
         """Return the newest cluster state. Raises NoQuorumError if no controller answers."""
@@ -374,7 +375,9 @@ class _Request:
     def plan(self) -> list[str]:
         """Ask the cluster for the steps of the change. Raises RefusedError."""
         path = f"/v1/members/{self._change}?dry_run=1"
-        return list(self.cluster.post(self.now, path, self._body, self.options.timeout or DECISION_SECONDS)["plan"])
+        plan = self.cluster.post(self.now, path, self._body, self.options.timeout or DECISION_SECONDS)
+        self._hook_seconds = float(plan.get("hook_seconds", 0))
+        return list(plan["plan"])
 
     def approved(self, question: str, plan: list[str], *, dry_run: bool, yes: bool) -> bool:
         """Show the plan and ask for confirmation. Return False for a dry run or an empty plan."""
@@ -386,7 +389,7 @@ class _Request:
     def carry_out(self, done: Until, under_way: Until, seconds: float) -> None:
         """Request the membership change, then call `wait` with the same arguments."""
         path, timeout = f"/v1/members/{self._change}", self.options.timeout or DECISION_SECONDS
-        self._index = int(self.cluster.post(self.now, path, self._body, timeout).get("index", 0))
+        self._index = int(self.cluster.post(self.now, path, self._body, timeout + self._hook_seconds).get("index", 0))
         self.wait(done, under_way, seconds)
 
     def wait(self, done: Until, under_way: Until, seconds: float) -> None:

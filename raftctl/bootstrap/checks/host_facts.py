@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
+from raftctl.bootstrap.checks.hook_programs import HookProgram, inspect_hooks
 from raftctl.bootstrap.checks.measure import Measures, measure
 from raftctl.bootstrap.checks.own_address import is_loopback_only, own_addresses
 from raftctl.bootstrap.checks.service import ServiceFacts, read_service
@@ -63,6 +64,7 @@ class HostFacts(msgspec.Struct, kw_only=True):
     authority_days_left: float | None = None
     measures: Measures | None = None
     measures_error: str = ""
+    hooks: tuple[HookProgram, ...] = ()
     addresses: tuple[str, ...] = ()  # the host's IP addresses; only collected if mysqld listens only on loopback
     mysql: ServerFacts | None = None
     state: RunState | None = None
@@ -135,6 +137,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
             found.addresses = own_addresses(machine, host.address, others)
         datadir = [found.mysql.variables["datadir"]] if found.mysql is not None else []
         found.measures = measure(machine, [host.directory, *datadir])
+        found.hooks = inspect_hooks(machine, cluster.hooks, has_mysql=host.has_mysql)
     except HostError as error:
         found.measures_error = _plain(error, host)
     return found

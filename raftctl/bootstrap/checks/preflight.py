@@ -8,6 +8,7 @@ import contextlib
 from collections.abc import Iterator, Mapping
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
+from raftctl.bootstrap.checks.hook_programs import check_hooks
 from raftctl.bootstrap.checks.host_checks import check_hosts
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found
 from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
@@ -118,6 +119,7 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
     yield from _services(host, found)
     yield from _certificate(host, found)
     yield from _ownership(host, found, secrets)
+    yield from check_hooks(host.name, found.hooks)
     if not host.has_mysql:
         return
     if found.mysql is None:
