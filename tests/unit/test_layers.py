@@ -221,7 +221,7 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
             if sends and not is_harmless and (names or re.search(r"services|\bos\.|process", " ".join(parts))):
                 found.add((str(path.relative_to(PACKAGE)), *parts[:2]))
     assert found == {
-        ("controller/coordination/hooks.py", "os.killpg", "process.pid"),  # a hook that hangs
+        ("hosts/hook_process.py", "os.killpg", "process.pid"),  # a hook that hangs
         ("hosts/local.py", "os.killpg", "process.pid"),  # a command that hangs
         ("hosts/unit_restarter.py", "self._services.kill", "self._unit"),  # controller and watchdog restart each other
         ("operations/force_members.py", "services.kill", "Unit.CONTROLLER"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -13,6 +14,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.coordination.outside_fencing import OutsideFence
+from raftctl.hosts.hook_launcher import HookLauncher
 from raftctl.inventory.model import join_address
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.errors import ConnectionLost
@@ -49,7 +51,7 @@ def fenced_from_outside(member: MySQLMember, *, by_a_witness: bool = False) -> l
         return OutsideFence(
             me="db2" if password else "w1",
             password=password,
-            hooks=Hooks(me="db2", programs={"fence": "/never"}, is_current=lambda: True, history=history),
+            hooks=Hooks(me="db2", cluster="c", programs={"fence": "/never"}, launcher=HookLauncher(Path("/never"))),
             leads=lambda: True,
             connected=lambda: ("db2",),
             state=lambda: state,

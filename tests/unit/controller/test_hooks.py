@@ -1,122 +1,92 @@
-"""The hook `after_promote`: when it runs, its environment, and its failures."""
+"""One run of a hook: its variables, its result, its deadline, and what it leaves behind."""
 
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from pathlib import Path
-from typing import Any
 
-import msgspec
 import pytest
 
-from raftctl.cluster.commands import FollowGroup, Record
-from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.history import History
-from raftctl.controller.coordination.hooks import Hooks
-from tests.support.planner_builders import a_state, applied
+from raftctl.hosts.hook_launcher import HookLauncher, Outcome
+from tests.support.hook_programs import a_program, hooks_of, lines_of, until_exists
+from tests.support.planner_builders import a_state
+from tests.support.waiting import wait_until
 
-PROMOTING = a_state(primary="db2", epoch=2, previous_primary="db1", phase=Phase.PROMOTING)
-STEADY = msgspec.structs.replace(PROMOTING, phase=Phase.STEADY)
+STATE = a_state(primary="db2", epoch=2, previous_primary="db1")
 
 
-def a_program(directory: Path, text: str) -> str:
-    program = directory / "hook"
-    program.write_text(f"#!/bin/sh\n{text}\n")
-    program.chmod(0o755)
-    return str(program)
+def outcome_of(directory: Path, program: str, *, timeout: float = 30.0, **about: str) -> Outcome:
+    hooks = hooks_of("db2", directory, timeout=timeout, after_promote=program)
+    return asyncio.run(hooks.run("after_promote", STATE, about))
 
 
-def entries_of(
-    program: str,
-    *,
-    before: ClusterState = PROMOTING,
-    after: ClusterState = STEADY,
-    me: str = "db2",
-    current: bool = True,
-    timeout: float = 30.0,
-) -> list[Record]:
-    """Return the history entries after all hooks have ended."""
-    history = History("db2", ClusterLog())
-
-    async def run() -> None:
-        hooks = Hooks(
-            me=me,
-            programs={"after_promote": program},
-            is_current=lambda: current,
-            history=history,
-            timeout=timeout,
-        )
-        hooks.state_changed(before, after)
-        await asyncio.gather(*(t for t in asyncio.all_tasks() if t is not asyncio.current_task()))
-
-    asyncio.run(run())
-    return list(history.waiting)
+def has_ended(pid: str) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    except OSError:
+        return True
 
 
-def test_its_environment_names_the_primary(tmp_path: Path) -> None:
-    out = tmp_path / "out"
-    names = "$RAFTCTL_EVENT $RAFTCTL_EPOCH $RAFTCTL_PRIMARY $RAFTCTL_PREVIOUS_PRIMARY $RAFTCTL_PRIMARY_ADDRESS"
-    (record,) = entries_of(a_program(tmp_path, f'echo "{names}" > {out}'))
-    assert out.read_text() == f"after_promote 2 db2 db1 {STEADY.members['db2'].mysql}\n"
-    assert (record.kind, record.member, record.epoch) == ("hook", "db2", 2)
-    assert record.why == "after_promote: exit status 0"
+def test_its_variables_and_its_path_stay_text(tmp_path: Path) -> None:
+    out, odd = tmp_path / "out", "$HOME ${X} %n 'a\" \\ é"
+    assert outcome_of(tmp_path, a_program(tmp_path, f"env > {out}", odd), RAFTCTL_TARGET=odd)[:2] == (
+        0,
+        "exit status 0",
+    )
+    assert {line for line in lines_of(out) if line.startswith("RAFTCTL_")} == {
+        "RAFTCTL_EVENT=after_promote",
+        "RAFTCTL_CLUSTER=orders",
+        "RAFTCTL_MEMBER=db2",
+        "RAFTCTL_EPOCH=2",
+        "RAFTCTL_PRIMARY=db2",
+        f"RAFTCTL_PRIMARY_ADDRESS={STATE.members['db2'].mysql}",
+        "RAFTCTL_PREVIOUS_PRIMARY=db1",
+        f"RAFTCTL_TARGET={odd}",
+    }
+    assert list((tmp_path / "runs").iterdir()) == []
 
 
 @pytest.mark.parametrize(
-    "case",
+    ("script", "expected"),
     [
-        {"me": "db1"},
-        {"current": False},
-        {"before": STEADY, "after": STEADY},
-        {"after": PROMOTING},
+        ("echo fine", (0, "exit status 0")),
+        ("echo no such; printf 'address\\033\\377' >&2; exit 3", (3, "exit status 3: no such address \ufffd")),
+        ("head -c 3000000 /dev/zero; echo last; exit 1", (1, "exit status 1: last")),
+        ("kill -TERM $$", (-15, "exit status -15")),
     ],
-    ids=["another member", "old log entry", "no promotion", "not complete yet"],
 )
-def test_when_it_does_not_run(tmp_path: Path, case: dict[str, Any]) -> None:
-    assert entries_of(a_program(tmp_path, "exit 0"), **case) == []
+def test_its_result(tmp_path: Path, script: str, expected: tuple[int, str]) -> None:
+    assert outcome_of(tmp_path, a_program(tmp_path, script)) == Outcome(*expected)
 
 
-def test_it_runs_when_a_mysql_group_has_elected_this_member(tmp_path: Path) -> None:
-    before = a_state(engine=Engine.GROUP)
-    after = applied(before, FollowGroup(based_on=before.version, primary="db2"))
-    (record,) = entries_of(a_program(tmp_path, "exit 0"), before=before, after=after)
-    assert (record.kind, record.epoch) == ("hook", 2)
-
-
-@pytest.mark.parametrize("replaced", [False, True])
-def test_it_waits_for_a_member_that_a_mysql_group_elected_while_it_hung(tmp_path: Path, replaced: bool) -> None:
-    history, answers = History("db2", ClusterLog()), [False, False, True]
-    before = a_state(engine=Engine.GROUP)
-    elected = applied(before, FollowGroup(based_on=before.version, primary="db2"))
-
-    async def run() -> None:
-        hooks = Hooks(
-            me="db2",
-            programs={"after_promote": a_program(tmp_path, "exit 0")},
-            is_current=lambda: True,
-            history=history,
-            is_writable=lambda: answers.pop(0),
-        )
-        hooks.state_changed(before, elected)
-        if replaced:
-            hooks.state_changed(elected, applied(elected, FollowGroup(based_on=elected.version, primary="db3")))
-        await asyncio.gather(*(t for t in asyncio.all_tasks() if t is not asyncio.current_task()))
-
-    asyncio.run(run())
-    assert (len(history.waiting), len(answers)) == ((0, 2) if replaced else (1, 0))
-
-
-def test_a_failure_is_in_the_history(tmp_path: Path) -> None:
-    (record,) = entries_of(a_program(tmp_path, "echo no such address >&2; exit 3"))
-    assert record.why == "after_promote: exit status 3: no such address"
-
-
-def test_a_missing_program_is_in_the_history(tmp_path: Path) -> None:
-    (record,) = entries_of(str(tmp_path / "none"))
-    assert record.why == "after_promote: cannot run it: No such file or directory"
+def test_a_program_that_cannot_start(tmp_path: Path) -> None:
+    assert outcome_of(tmp_path, str(tmp_path / "none")) == Outcome(-1, "cannot run it: No such file or directory")
+    assert outcome_of(tmp_path, "/bin/true", RAFTCTL_REQUESTED_BY="a\0b").status == -1
+    assert not outcome_of(tmp_path / "none", "/bin/true").began
 
 
 def test_a_hanging_program_is_killed_with_its_children(tmp_path: Path) -> None:
-    (record,) = entries_of(a_program(tmp_path, "sleep 600 & wait"), timeout=0.2)
-    assert record.why == "after_promote: killed after 0.2 s"
+    program = a_program(tmp_path, f"sleep 60 & echo $! > {tmp_path}/pid; echo waiting; wait")
+    assert outcome_of(tmp_path, program, timeout=2) == Outcome(-1, "killed after 2 s: waiting")
+    wait_until(lambda: has_ended(lines_of(tmp_path / "pid")[0]), what="the child has ended")
+
+
+def test_a_daemon_survives_and_may_go_on_printing(tmp_path: Path) -> None:
+    program = a_program(tmp_path, f"({until_exists(tmp_path / 'go')}; echo late; touch {tmp_path}/alive) &")
+    outcome = outcome_of(tmp_path, program)
+    (tmp_path / "go").touch()
+    assert outcome.status == 0
+    wait_until((tmp_path / "alive").exists, what="the daemon has printed")
+
+
+def test_deadline_and_result_outlive_the_caller(tmp_path: Path) -> None:
+    program = a_program(tmp_path, f"touch {tmp_path}/began; sleep 60")
+    script = "import sys, pathlib; from raftctl.hosts.hook_launcher import HookLauncher as L; "
+    script += "L(pathlib.Path(sys.argv[1])).run('one', sys.argv[2], {}, 2)"
+    with subprocess.Popen([sys.executable, "-c", script, tmp_path, program]) as caller:
+        wait_until((tmp_path / "began").exists, what="the hook runs")
+        caller.kill()
+    assert HookLauncher(tmp_path).collect("one", 30) == Outcome(-1, "killed after 2 s")
+    assert HookLauncher(tmp_path).collect("one", 30) is None

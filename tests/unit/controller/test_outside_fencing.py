@@ -16,6 +16,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.coordination.outside_fencing import OutsideFence
+from raftctl.hosts.hook_launcher import HookLauncher
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_change, a_state
@@ -56,7 +57,7 @@ def entries_of(
 
     async def run() -> None:
         programs = {"fence": program} if program else {}
-        hooks = Hooks(me="db2", programs=programs, is_current=lambda: True, history=history)
+        hooks = Hooks(me="db2", cluster="orders", programs=programs, launcher=HookLauncher(Path(program).parent))
         fence = OutsideFence(
             me=me,
             password=None if witness else Secret("pw"),
