@@ -137,6 +137,7 @@ class Nemesis:
 
     def _restart_all(self, fault: Fault, _: str) -> str:
         """Restart all controllers at once, like an upgrade or a bug."""
+        self._mend_disks()  # else a stop would hold the round, and its faults, for minutes
         end = self._sandbox.stop if fault.draw < 0.5 else self._sandbox.kill
 
         def restart(name: str) -> None:
