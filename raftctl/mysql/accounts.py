@@ -201,7 +201,9 @@ def _alter(conn: Changes, users: Collection[str], what: str, *, timeout: float |
     conn.execute(f"ALTER USER IF EXISTS {accounts} {what}", tuple(users), timeout=timeout)
 
 
-def lock_exactly(conn: Connection, members: Collection[str], *, known: Collection[str], timeout: float) -> None:
+def lock_exactly(
+    conn: Connection, members: Collection[str], *, known: Collection[str], timeout: float, hurry: bool = False
+) -> None:
     """Lock the replication accounts of `members`; unlock those of the other `known` members.
 
     Call this on the current or next primary. It also ends the sessions of `members`, and raises NotVerified if one
@@ -212,7 +214,7 @@ def lock_exactly(conn: Connection, members: Collection[str], *, known: Collectio
     locked = {row["user"] for row in rows}
     if not locked and not members:
         return
-    with changing_accounts(conn) as change:
+    with changing_accounts(conn, hurry=hurry) as change:
         if admitted := sorted({name for name in known if replication_user(name) in locked} - set(members)):
             _alter(change, [replication_user(name) for name in admitted], "ACCOUNT UNLOCK")
         if users := [replication_user(name) for name in sorted(members)]:
@@ -357,13 +359,14 @@ def _unlogged(conn: Connection) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def changing_accounts(conn: Connection) -> Iterator[Changes]:
-    """Yield what runs account statements on this server only. On a replica, no client can write meanwhile.
+def changing_accounts(conn: Connection, *, hurry: bool = False) -> Iterator[Changes]:
+    """Yield what runs account statements on this server only. On a read-only server, no client can write meanwhile.
 
-    A new primary needs no gate: its commits already wait for replicas, and a failover must not take longer."""
+    `hurry`: a failover must not take longer, so a new primary goes without the gate if its commits wait for replicas.
+    An administrator's write then blocks the end of the change until a replica acknowledges it."""
     with contextlib.ExitStack() as stack:
         gate = None
-        if conn.scalar(_IS_CLOSED) and not conn.scalar(_IS_SOURCE):
+        if conn.scalar(_IS_CLOSED) and not (hurry and conn.scalar(_IS_SOURCE)):
             try:
                 gate = stack.enter_context(write_gate(conn))
             except MySQLError as error:

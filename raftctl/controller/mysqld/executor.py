@@ -94,6 +94,7 @@ class ActionExecutor:
         self._cloning = cloning
         self._kill_mysqld = kill
         self._conn: Connection | None = None
+        self._locking_epoch = 0
         self._group = GroupActions(context, authorities)
         self.group_record = self._group.record
         self.unsynced = UnsyncedRelayLog(context.directory, boot=boot_id())
@@ -187,7 +188,8 @@ class ActionExecutor:
             case do.KeepSettings(_, changed, persisted):
                 kept_settings.restore(conn, changed, persisted, timeout=seconds)
             case do.LockAccounts(members):
-                accounts.lock_exactly(conn, members, known=self._context.members().keys(), timeout=seconds)
+                known = self._context.members().keys()
+                accounts.lock_exactly(conn, members, known=known, timeout=seconds, hurry=self._may_hurry())
                 if accounts.restricts_sessions(conn):  # a new primary cannot wait for the next CheckAccounts
                     self._lift_limits(conn)
                 else:
@@ -259,6 +261,12 @@ class ActionExecutor:
                     self._flush_pending_acks()
         if not is_done and not action.as_primary:
             raise NotVerified(f"{endpoint}: not all of them are committed yet")
+
+    def _may_hurry(self) -> bool:
+        """Whether replicas are about to acknowledge. After a first attempt in this epoch, that is in doubt."""
+        state = self._context.log.state
+        is_first, self._locking_epoch = state.epoch != self._locking_epoch, state.epoch
+        return is_first and not state.is_short_of_replicas()
 
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
         try:

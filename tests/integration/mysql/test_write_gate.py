@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftctl.mysql import accounts, by_hand, group_clients
+from raftctl.mysql import accounts, by_hand, group_clients, semisync
 from raftctl.mysql.client import connect
 from raftctl.mysql.errors import LockWaitTimeout
 from raftctl.secret import Secret
@@ -44,6 +44,17 @@ def test_root_never_writes_while_accounts_change(closed: MySQLMember) -> None:
         assert (job.successes, job.errors) == (0, {READ_ONLY})
         assert admin.scalar("SELECT account_locked FROM mysql.user WHERE user = 'raftctl_repl_db9'") == "Y"
     assert executed(closed) == before
+
+
+def test_root_cannot_block_a_new_primary_that_has_no_replica_yet(closed: MySQLMember) -> None:
+    """Its write would wait for a replica, and the replica for its account."""
+    users = accounts.remote_users({"db1": "", "db9": ""})
+    with closed.admin() as admin:
+        semisync.become_source(admin, 1, spare=(), timeout=10)
+        with RootJob(closed.root, "INSERT INTO t.t (v) VALUES (1)", pause=0.001) as job:
+            accounts.keep_accounts(admin, dict.fromkeys(users, PASSWORD), timeout=10)
+            accounts.lock_exactly(admin, ["db9"], known=["db1", "db9"], timeout=10)
+        assert (job.successes, job.errors) == (0, {READ_ONLY})
 
 
 def test_root_never_writes_while_a_server_is_set_up_or_put_back(closed: MySQLMember) -> None:
