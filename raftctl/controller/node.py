@@ -80,6 +80,7 @@ class Node:
         self.elections = 0  # how many elections this process has started
         self._confirmed = False  # a majority confirmed that the applied state is current
         self._leaving = False
+        self.mysqld_listeners: list[Callable[[], None]] = []  # called when the report about mysqld has news
         self.lease = Lease(clock.now())
         self.certificates = Certificates(self.name, config.api)
         self._secrets_file = SecretsFile(config.secrets_file, secrets) if secrets is not None else None
@@ -202,7 +203,7 @@ class Node:
             context,
             lease=self.lease,
             show=lambda certificate: self.requests.ask(messages.ShowCertificate(certificate)),
-            on_change=self._reporter.report_now,
+            on_change=self._mysqld_changed,
             returns=self._current.incarnation > incarnation.FIRST,
         )
         self._events = EventKeeper(context, report=self.report, ask=self.questions.events_of)
@@ -454,6 +455,11 @@ class Node:
     def _password(self, user: str, uid: str = "") -> Secret:
         assert self._secrets_file is not None, "a witness does not log in to MySQL"
         return self._secrets_file.secrets.password(user, uid)
+
+    def _mysqld_changed(self) -> None:
+        self._reporter.report_now()
+        for listener in self.mysqld_listeners:
+            listener()
 
     def _secrets_changed(self) -> None:
         if self.reconciler is not None:
