@@ -31,6 +31,7 @@ _PATHS: Final = {
     "/primary": "200 only on the writable primary, else 503. For load balancers",
     "/replica": "200 only on a healthy replica, else 503. `?lag=5s`: and at most 5 s behind",
     "/health": "200 if this controller knows a leader, else 503",
+    "/role": "the member's role, for [HAProxy](../applications.md#haproxy). `?seen=TAG&wait=1s` waits for a change",
     "/metrics": "[metrics](metrics.md) for Prometheus, unless `monitoring.enabled` is false",
     "/v1/member": "what this member knows",
     "/v1/status": "the cluster, as `raftctl status -o json` shows it",

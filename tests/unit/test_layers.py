@@ -22,6 +22,7 @@ MAY_IMPORT = {
     "mysql": {"mysql", "cluster", "durable_file", "untrusted_files", "socket_owner"},
     "hosts": {"hosts", "inventory", "durable_file", "cluster", "socket_owner"},
     "inventory": {"inventory", "cluster"},
+    "haproxy": {"inventory", "cluster"},
     "tls": set(),
     "listener": set(),
     "durable_file": set(),
