@@ -33,6 +33,7 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "/primary": EVERYBODY,  # load balancers
     "/replica": EVERYBODY,
     "/health": EVERYBODY,
+    "/role": EVERYBODY,
     "/metrics": EVERYBODY,  # Prometheus
     "/v1/member": READERS,  # for the commands on a member's host
     "/v1/status": READERS,

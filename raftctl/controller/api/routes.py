@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import AnyCommand, InitCluster, PauseFailover, ResumeFailover
-from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
+from raftctl.cluster.facts import MemberFacts, Outlook
 from raftctl.cluster.request_bodies import (
     AddRequest,
     FailoverRequest,
@@ -32,6 +32,7 @@ from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
 from raftctl.controller.api.http_server import web
 from raftctl.controller.api.requests import is_dry_run, read_body, read_settings, refuse_parameters, what_is_foreign
+from raftctl.controller.api.role import RoleWatch, is_healthy_replica
 from raftctl.controller.coordination import introductions
 from raftctl.controller.coordination.known_members import MemberList
 from raftctl.controller.coordination.leader import OUTLOOK_SECONDS
@@ -75,6 +76,7 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
 class Api:
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._roles = RoleWatch(node)
         self._foreseen: tuple[object, float, Outlook] | None = None
 
     def application(self) -> web.Application:
@@ -86,6 +88,7 @@ class Api:
                 *_health_check("/primary", self.primary),
                 *_health_check("/replica", self.replica),
                 *_health_check("/health", self.health),
+                web.get("/role", self._roles.answer),
                 web.get("/v1/member", self.member),
                 web.get("/v1/status", self.status),
                 web.get("/v1/history", self.history),
@@ -99,6 +102,8 @@ class Api:
                 web.post(introductions.PATH, self.introduce),
             ]
         )
+        app.on_startup.append(self._roles.start)
+        app.on_shutdown.append(self._roles.release)
         if self._node.config.monitoring:
             app.add_routes([web.get("/metrics", self.metrics)])
         return app
@@ -139,10 +144,8 @@ class Api:
             lag_max = parse_duration(request.query.get("lag", "24h"))
         except ValueError as error:
             return _answer(400, reason="bad-request", text=f"lag: {error}")
-        mysql = self._node.report().mysql
-        following = mysql is not None and mysql.state is MySQLState.REPLICA
-        lag = mysql.observation.apply_lag_seconds if mysql and mysql.observation else None
-        return _health(following and lag is not None and lag <= lag_max, "a healthy replica", "not a healthy replica")
+        is_healthy = is_healthy_replica(self._node.report().mysql, lag_max)
+        return _health(is_healthy, "a healthy replica", "not a healthy replica")
 
     async def health(self, _: web.Request) -> web.Response:
         status = self._node.raft.status()

@@ -1,0 +1,86 @@
+"""`raftctl generate`: print the configuration of another program for a cluster."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from raftctl.cli.app import App
+from raftctl.cli.options import Options, seconds, with_options
+from raftctl.cli.output import Output
+from raftctl.cli.render import emit
+from raftctl.errors import UsageError
+
+app = App(help="Print the configuration of another program.\n\nExample: raftctl generate haproxy")
+
+
+def _port(flag: str, text: str) -> Any:
+    return typer.Option(flag, metavar="PORT", min=1, max=65535, help=text)
+
+
+def _lag(text: str) -> float:
+    return 0.0 if text in ("0", "0s", "0ms") else seconds(text)
+
+
+_BIND_HELP = "Where HAProxy listens; '*' is every IPv4 address."
+_LAG_HELP = "Replicas with more lag get no reads [default: 10s]."
+_INTERVAL_HELP = "How often to ask each controller while nothing changes [default: 500ms]."
+_DIRECTORY_HELP = "For a service or another machine: where you will copy the two files that the configuration needs."
+
+
+@app.command("haproxy")
+@with_options
+def haproxy(
+    options: Options,
+    *,
+    bind: Annotated[str, typer.Option("--bind", metavar="ADDRESS", help=_BIND_HELP)] = "127.0.0.1",
+    primary_port: Annotated[int, _port("--primary-port", "The port that leads to the primary.")] = 6446,
+    replicas_port: Annotated[int, _port("--replicas-port", "The port that leads to the replicas.")] = 6447,
+    lag: Annotated[float | None, typer.Option("--max-lag", metavar="DURATION", parser=_lag, help=_LAG_HELP)] = None,
+    interval: Annotated[
+        float | None, typer.Option("--interval", metavar="DURATION", parser=seconds, help=_INTERVAL_HELP)
+    ] = None,
+    directory: Annotated[Path | None, typer.Option("--directory", metavar="DIR", help=_DIRECTORY_HELP)] = None,
+) -> None:
+    """Print a configuration for HAProxy.
+
+    It has one port for the primary and one for the replicas, and runs as it is on this machine. It needs HAProxy 2.6 or
+    newer with Lua, the cluster's CA certificate, and a script of raftctl. This command connects to nothing.
+
+    Example: raftctl generate haproxy --bind 127.0.0.1
+    """
+    from raftctl.client.known_servers import with_known_ports
+    from raftctl.client.lookup import OwnCluster, known_cluster
+    from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration
+
+    cluster = known_cluster(options)
+    own_authority = Path(cluster.api.ca) if isinstance(cluster, OwnCluster) else cluster.credentials / "ca.crt"
+    authority, script = own_authority, SCRIPT
+    if directory is not None:
+        authority, script = directory.absolute() / f"raftctl-{cluster.name}.crt", directory.absolute() / SCRIPT.name
+    elif not authority.is_file():
+        raise UsageError(
+            f"HAProxy needs the CA certificate of {cluster.name}, and there is no {authority}",
+            hint="run `raftctl bootstrap` first, or run this command on the machine where you ran it",
+        )
+    proxy = Proxy(
+        bind=bind,
+        primary_port=primary_port,
+        replicas_port=replicas_port,
+        lag_seconds_max=10.0 if lag is None else lag,
+        interval_seconds=interval or 0.5,
+        authority=authority,
+        script=script,
+    )
+    text = configuration(with_known_ports(cluster), proxy)
+    files = {"authority": (own_authority, authority), "script": (SCRIPT, script)}
+    if options.output is not Output.TABLE:
+        named = {what: {"source": str(source), "path": str(path)} for what, (source, path) in files.items()}
+        emit({"cluster": cluster.name, "configuration": text, **named}, options.output)
+        return
+    typer.echo(text, nl=False)
+    for source, path in files.values():
+        if source != path:
+            typer.echo(f"note: copy {source} to {path}", err=True)

@@ -1,0 +1,154 @@
+"""`GET /role`: tell a proxy what this member is, as soon as that changes.
+
+`/primary` and `/replica` answer 503 both for "no" and for "I do not know yet". A proxy must tell these apart, or each
+restart of a controller disconnects the applications. `raftctl/haproxy/raftctl.lua` is the client."""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+from collections import Counter
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.codec import to_json
+from raftctl.cluster.facts import MySQLFacts, MySQLState
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.controller.api.http_server import web
+from raftctl.controller.node import Node
+from raftctl.inventory.fields import parse_duration
+from raftctl.listener import PLACES, PLACES_RESERVED, network
+from raftctl.planner.engines import rules_for
+
+WAIT_SECONDS_MAX: Final = 30.0
+HELD_MAX: Final = PLACES // 2  # the others stay free. Further requests are answered at once
+HELD_PER_HOST_MAX: Final = PLACES_RESERVED
+
+
+class Verdict(enum.StrEnum):
+    YES = "yes"
+    NO = "no"
+    UNKNOWN = "unknown"  # go on as before
+    STALLED = "stalled"  # the primary does not answer now: keep its connections, and let new ones wait
+
+
+class Role(msgspec.Struct, frozen=True, kw_only=True):
+    """The answer.
+
+    `elected`: the member that may accept writes in this epoch, "" if none.
+    `tag`: changes with all that a proxy must learn at once.
+    `wait`: the seconds after which to ask again, if the tag has not changed."""
+
+    member: str
+    primary: Verdict
+    replica: Verdict
+    incarnation: int
+    epoch: int
+    elected: str
+    tag: str
+    wait: float
+
+
+def is_healthy_replica(mysql: MySQLFacts | None, lag_max: float) -> bool:
+    if mysql is None or mysql.state is not MySQLState.REPLICA or mysql.observation is None:
+        return False
+    lag = mysql.observation.apply_lag_seconds
+    return lag is not None and lag <= lag_max
+
+
+def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open: bool, confirmed: bool) -> Verdict:
+    """Whether this member is the primary. `is_open`: the answer of `/primary`. `confirmed`: `state` is current."""
+    if mysql.state is MySQLState.DOWN:
+        return Verdict.NO
+    if confirmed and state.phase is Phase.SWITCHOVER and state.previous_primary == me:
+        return Verdict.NO  # before mysqld refuses writes, so that a client gets one error and not two
+    if is_open:
+        return Verdict.YES
+    if confirmed and state.primary != me:
+        return Verdict.NO
+    if mysql.state is MySQLState.UNRESPONSIVE:
+        return Verdict.STALLED
+    if (seen := mysql.observation) is None:
+        return Verdict.UNKNOWN
+    if not confirmed:
+        return Verdict.UNKNOWN if seen.accepts_writes else Verdict.NO
+    # A restarted controller has no lease yet. If it gets none, it fences mysqld, and this changes.
+    lacks_lease = rules_for(state.engine).describe(state, me, seen) is MySQLState.PRIMARY
+    return Verdict.UNKNOWN if lacks_lease else Verdict.NO
+
+
+def replica_verdict(mysql: MySQLFacts, lag_max: float, *, confirmed: bool) -> Verdict:
+    if is_healthy_replica(mysql, lag_max):
+        return Verdict.YES
+    if mysql.state is MySQLState.DOWN:
+        return Verdict.NO
+    return Verdict.NO if confirmed and mysql.state is not MySQLState.UNKNOWN else Verdict.UNKNOWN
+
+
+class RoleWatch:
+    """Holds requests until the role changes."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._held: dict[asyncio.Event, str] = {}  # with the client's address
+        self._is_stopping = False
+
+    async def start(self, _: web.Application) -> None:
+        self._node.log.listen(lambda _before, _after: self._wake())
+        self._node.mysqld_listeners.append(self._wake)
+
+    async def answer(self, request: web.Request) -> web.Response:
+        """Answer when the tag differs from `?seen=`, at the latest after `?wait=`. `?lag=` is as for `/replica`."""
+        lag_max, wait = _duration(request, "lag", "24h"), min(_duration(request, "wait", "0s"), WAIT_SECONDS_MAX)
+        seen, host = request.query.get("seen"), network(request.remote or "::")
+        role = self._role(lag_max, wait)
+        if role.tag == seen and len(self._held) < HELD_MAX and Counter(self._held.values())[host] < HELD_PER_HOST_MAX:
+            changed = asyncio.Event()
+            self._held[changed] = host
+            try:
+                async with asyncio.timeout(wait):
+                    while self._role(lag_max, wait).tag == seen and not self._is_stopping:
+                        await changed.wait()
+                        changed.clear()
+            except TimeoutError:
+                pass
+            finally:
+                del self._held[changed]
+            role = self._role(lag_max, wait)
+        return web.Response(body=to_json(role), content_type="application/json")
+
+    async def release(self, _: web.Application) -> None:
+        """Answer all held requests, because the controller stops."""
+        self._is_stopping = True
+        self._wake()
+
+    def _wake(self) -> None:
+        for changed in self._held:
+            changed.set()
+
+    def _role(self, lag_max: float, wait: float) -> Role:
+        node, state, reconciler = self._node, self._node.state, self._node.reconciler
+        # The report has nothing about mysqld before the first probe, and on a witness.
+        mysql = node.report().mysql or MySQLFacts(MySQLState.UNKNOWN if reconciler else MySQLState.DOWN)
+        is_open, confirmed = (reconciler.is_open_primary, reconciler.confirmed) if reconciler else (False, True)
+        primary = primary_verdict(state, node.name, mysql, is_open=is_open, confirmed=confirmed)
+        # Each answer costs a TLS handshake. So in a change of primary, only the two members concerned answer early.
+        tag = "down" if mysql.state is MySQLState.DOWN else primary.value
+        return Role(
+            member=node.name,
+            primary=primary,
+            replica=replica_verdict(mysql, lag_max, confirmed=confirmed),
+            incarnation=state.incarnation,
+            epoch=state.epoch,
+            elected=state.previous_primary if state.phase is Phase.SWITCHOVER else state.primary,
+            tag=tag,
+            wait=wait,
+        )
+
+
+def _duration(request: web.Request, name: str, default: str) -> float:
+    try:
+        return parse_duration(request.query.get(name, default))
+    except ValueError as error:
+        raise web.HTTPBadRequest(text=f"{name}: {error}") from None

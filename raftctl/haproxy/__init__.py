@@ -1,0 +1,1 @@
+"""HAProxy's configuration, and the script with which it follows the controllers."""

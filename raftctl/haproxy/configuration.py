@@ -1,0 +1,147 @@
+"""Write HAProxy's configuration for a cluster. `raftctl.lua` finds its sections by their names."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import re
+import sys
+from pathlib import Path
+from typing import Final
+
+from raftctl.cluster.address import join_address
+from raftctl.cluster.names import is_valid
+from raftctl.errors import UsageError
+from raftctl.inventory.model import ClusterInventory
+
+SCRIPT: Final = Path(__file__).with_name("raftctl.lua")
+WAIT_SECONDS: Final = 10  # for a primary, and for its greeting. A MySQL group needs 7 s to elect one
+ANSWER_SECONDS: Final = 2.0  # what a controller may need beyond the time for which it holds a request
+
+_NO_HANGS: Final = f"""\
+    # Close a connection that mysqld does not greet.
+    tcp-response inspect-delay {WAIT_SECONDS}s
+    tcp-response content accept if {{ res.len gt 0 }}
+    tcp-response content reject if WAIT_END
+    # Without a filter, HAProxy 3.0 leaves a client hanging if it ends the session before the greeting.
+    .if version_atleast(2.8)
+    filter bwlim-in unlimited default-limit 1g default-period 1s
+    tcp-request content set-bandwidth-limit unlimited
+    .endif"""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Proxy:
+    """How HAProxy serves a cluster. `authority` and `script` are paths on HAProxy's machine."""
+
+    bind: str
+    primary_port: int
+    replicas_port: int
+    lag_seconds_max: float
+    interval_seconds: float
+    authority: Path
+    script: Path
+
+
+def configuration(cluster: ClusterInventory, proxy: Proxy) -> str:
+    """Return a configuration that runs alone, or after others in one HAProxy. Raises UsageError."""
+    if proxy.primary_port == proxy.replicas_port:
+        raise UsageError(
+            f"the primary and the replicas cannot share port {proxy.primary_port}",
+            hint="give --primary-port and --replicas-port different values",
+        )
+    name, hosts = cluster.name, [host for host in cluster.hosts if host.has_mysql]
+    primary, replicas = (_bind(proxy.bind, port) for port in (proxy.primary_port, proxy.replicas_port))
+    inner = _inner_address(proxy)
+    servers = "\n".join(f"    server {host.name} {join_address(host.address, host.mysql_port)}" for host in hosts)
+    controllers = "\n".join(f"    server {host.name} {host.member.api}" for host in hosts)
+    wait, lag = _milliseconds(proxy.interval_seconds), _milliseconds(proxy.lag_seconds_max)
+    return f"""\
+# HAProxy for the MySQL cluster {name}, written by `raftctl generate haproxy`.
+# Write it again when members are added or removed.
+
+global
+    lua-load {_quoted(proxy.script)}
+
+defaults raftctl-{name}
+    mode tcp
+    log global
+    # A retry would wait for a second, and go to the same dead server.
+    retries 0
+    timeout connect 3s
+    # The same as MySQL's wait_timeout, so that HAProxy closes no idle connection earlier.
+    timeout client 8h
+    timeout server 8h
+    # A name that cannot be resolved does not keep HAProxy from starting.
+    default-server init-addr libc,none
+
+# The script enables a server when its controller says so.
+listen {name}-primary
+    bind {primary}
+{_NO_HANGS}
+    tcp-request inspect-delay {WAIT_SECONDS + 3}s
+    tcp-request content lua.raftctl_wait {name} {WAIT_SECONDS} if {{ nbsrv({name}-primary) eq 0 }}
+    default-server disabled
+{servers}
+
+listen {name}-replicas
+    bind {replicas}
+{_NO_HANGS}
+    balance leastconn
+    use_backend {name}-primary if {{ nbsrv({name}-replicas) eq 0 }}
+    default-server disabled
+{servers}
+
+# The script's way to the controllers.
+listen {name}-controllers
+    bind {inner} name raftctl-{inner}
+    mode http
+    no log
+    option http-server-close
+    timeout client 1m
+    timeout server {_milliseconds(proxy.interval_seconds + ANSWER_SECONDS)}
+    http-request use-service lua.raftctl_sleep if {{ path /sleep }}
+    http-request set-query %[query]&wait={wait}&lag={lag}
+    use-server %[req.fhdr(host)] if TRUE
+    default-server ssl verify required ca-file {_quoted(proxy.authority)}
+{controllers}
+"""
+
+
+def _bind(written: str, port: int) -> str:
+    """Return the argument of `bind`. Raises UsageError."""
+    family = written[:5] if written.startswith(("ipv4@", "ipv6@")) else ""
+    address = written.removeprefix(family)
+    if address.startswith("[") and address.endswith("]"):
+        address = address[1:-1]
+    if address not in ("", "*") and not is_valid(address):
+        raise UsageError(
+            f"cannot listen on {written!r}: it is neither an IP address nor a host name",
+            hint="give --bind one address without a port, or '*' for all",
+        )
+    return family + join_address(address or "*", port)
+
+
+def _inner_address(proxy: Proxy) -> str:
+    """Return where the script reaches HAProxy itself: the primary's port at a loopback address of its own.
+
+    So it needs no further port. A Unix socket is out of reach after `chroot`; an abstract one crashes 2.6 at a reload."""
+    if sys.platform != "linux":  # only 127.0.0.1 exists
+        return f"127.0.0.1:{max(proxy.primary_port, proxy.replicas_port) + 1}"
+    digest = hashlib.sha256(proxy.bind.encode()).digest()  # another HAProxy may have this port at another address
+    return f"127.77.{digest[0]}.{digest[1] % 254 + 1}:{proxy.primary_port}"
+
+
+def _milliseconds(seconds: float) -> str:
+    return f"{max(1, round(seconds * 1000))}ms"
+
+
+def _quoted(path: Path) -> str:
+    """Return the path as one word of HAProxy's configuration. Raises UsageError."""
+    text = str(path)
+    if not text.isprintable():
+        raise UsageError(
+            f"HAProxy cannot read the path {text!r}: it has a control character",
+            hint="copy the file to another directory, and name that with --directory",
+        )
+    return text if re.fullmatch(r"[\w./+-]+", text) else "'" + text.replace("'", "'\\''") + "'"
