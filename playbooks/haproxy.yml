@@ -1,6 +1,6 @@
 ---
-# Set up HAProxy, which asks the controllers which member is primary. Clients always connect to the same address. If a member
-# is no longer the primary, or no longer a healthy replica, HAProxy closes its connections at once and clients reconnect.
+# Set up HAProxy with the configuration of `raftctl generate haproxy`. If the host has a haproxy.cfg of its own, that
+# file stays as it is, and the cluster gets a file beside it.
 - name: Set up HAProxy
   hosts: "{{ haproxy_hosts | default('haproxy') }}"
   become: "{{ haproxy_become | default(true) }}"
@@ -16,10 +16,39 @@
     haproxy_primary_port: 6446
     haproxy_replicas_port: 6447
     haproxy_replica_lag_max: 10s             # replicas with more lag get no reads
-    # Each HAProxy sends two requests per interval to each controller. All together, they may send 100 per second.
+    # Each HAProxy sends one request per interval to each controller. All together, they may send 50 per second.
     haproxy_interval: "{{ [500, 20 * (query('inventory_hostnames', haproxy_hosts | default('haproxy')) | length)] | max }}ms"
-    haproxy_authority: "{{ ansible_inventory_sources[0] | dirname }}/.raftctl/{{ cluster }}/ca.crt"
+    haproxy_authority: "{{ generated.authority.source }}"
   tasks:
+    - name: Generate the configuration
+      ansible.builtin.command:
+        argv: "{{ raftctl_command + raftctl_cluster + ['-i', item, 'generate', 'haproxy', '-o', 'json'] + flags }}"
+      vars:
+        flags:
+          - "--bind={{ haproxy_bind }}"
+          - "--primary-port={{ haproxy_primary_port }}"
+          - "--replicas-port={{ haproxy_replicas_port }}"
+          - "--max-lag={{ haproxy_replica_lag_max }}"
+          - "--interval={{ haproxy_interval }}{{ 'ms' if (haproxy_interval | string).isdigit() else '' }}"
+          - "--directory={{ haproxy_directory }}"
+      loop: "{{ ansible_inventory_sources }}"  # one of them has the cluster
+      register: generating
+      delegate_to: localhost
+      become: false
+      changed_when: false
+      failed_when: false
+      check_mode: false
+
+    - name: Stop if that has failed
+      ansible.builtin.fail:
+        msg: "{{ generating.results | map(attribute='stderr', default='') | select | join('\n') or generating.results[0].msg }}"
+      when: generating.results | selectattr('rc', 'eq', 0) | list | length == 0
+
+    - name: Take the result
+      ansible.builtin.set_fact:
+        generated: "{{ (generating.results | selectattr('rc', 'eq', 0) | first).stdout | from_json }}"
+        main_file: "{{ haproxy_directory }}/haproxy.cfg"
+
     - name: Install the package
       ansible.builtin.package:
         name: "{{ haproxy_package }}"
@@ -43,20 +72,71 @@
       changed_when: true
       when: selinux_boolean.stdout | default('') is search('--> off')
 
-    - name: Copy the CA certificate, to verify the controllers
+    - name: Copy the CA certificate and the script
       ansible.builtin.copy:
-        src: "{{ haproxy_authority }}"
-        dest: "{{ haproxy_directory }}/raftctl-{{ cluster }}.crt"
+        src: "{{ item.src }}"
+        dest: "{{ item.dest }}"
         mode: "0644"
+      loop:
+        - {src: "{{ haproxy_authority }}", dest: "{{ generated.authority.path }}"}
+        - {src: "{{ generated.script.source }}", dest: "{{ generated.script.path }}"}
       notify: Reload HAProxy
 
-    - name: Write the configuration
-      ansible.builtin.template:
-        src: haproxy.cfg.j2
-        dest: "{{ haproxy_directory }}/haproxy.cfg"
+    - name: Look for haproxy.cfg
+      ansible.builtin.stat:
+        path: "{{ main_file }}"
+        follow: true
+      register: main_stat
+
+    - name: Read haproxy.cfg
+      ansible.builtin.slurp:
+        src: "{{ main_file }}"
+      register: main_read
+      no_log: true  # it may have passwords
+      when: main_stat.stat.exists
+
+    # It does if there is none, or if it wrote the file for this cluster and nobody has added a proxy.
+    - name: Decide whether this playbook owns haproxy.cfg
+      ansible.builtin.set_fact:
+        owns_main_file: >-
+          {{ not main_stat.stat.exists or (('/raftctl-' ~ generated.cluster ~ '.crt') in text and not proxies | difference(own)) }}
+      vars:
+        text: "{{ main_read.content | default('') | b64decode }}"
+        proxies: "{{ text | regex_findall('(?m)^\\s*(?:listen|frontend|backend)\\s+(\\S+)') }}"
+        own: ["{{ generated.cluster }}-primary", "{{ generated.cluster }}-replicas", "{{ generated.cluster }}-controllers"]
+
+    - name: Look for HAProxy's user
+      ansible.builtin.command:
+        argv: [getent, passwd, haproxy]
+      register: own_user
+      changed_when: false
+      failed_when: false
+      check_mode: false
+      when: owns_main_file | bool and haproxy_service | length > 0
+
+    - name: Write haproxy.cfg
+      ansible.builtin.copy:
+        content: |
+          {% if haproxy_service | length > 0 %}
+          global
+              log /dev/log local0 notice
+          {% if own_user.rc == 0 %}
+              user haproxy
+              group haproxy
+          {% endif %}
+
+          {% endif %}
+          {{ generated.configuration }}
+        dest: "{{ main_file }}"
         mode: "0644"
+        backup: true
         validate: haproxy -c -f %s
       notify: Reload HAProxy
+      when: owns_main_file | bool
+
+    - name: Add the cluster beside the host's own configuration
+      ansible.builtin.include_tasks: tasks/haproxy_beside.yml
+      when: not owns_main_file | bool
 
     - name: Start HAProxy now and at boot
       ansible.builtin.systemd_service:

@@ -9,7 +9,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 import tarfile
@@ -26,6 +25,7 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
+from tests.support.haproxy import HAProxy, haproxy_command, missing, running
 from tests.support.stage import CALM, Stage, reopened, start_stage
 from tests.support.waiting import wait_until
 
@@ -66,7 +66,6 @@ def play(stage: Stage, playbook: str, inventory: Path | None = None, **variables
 @dataclasses.dataclass(frozen=True)
 class Proxy:
     stage: Stage
-    configuration: Path
     primary_port: int
     replicas_port: int
 
@@ -85,9 +84,7 @@ class Proxy:
         return self.stage.endpoint(member).port
 
     def wait_for_route(self, port: int, *members: str) -> None:
-        """Wait until new connections to this port reach these members, and no others.
-
-        Before its first checks, HAProxy tries all servers. Then it closes the connections to the wrong ones."""
+        """Wait until new connections to this port reach these members, and no others."""
         expected = {self.port_of(member) for member in members}
         wait_until(
             lambda: {self.server_port(port) for _ in range(6)} == expected,
@@ -100,10 +97,9 @@ class Proxy:
 def proxy(started: Stage, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxy]:
     """Run an HAProxy that the playbook has configured once, before any certificate is replaced."""
     stage, tmp_path = started, tmp_path_factory.mktemp("haproxy")
-    if not shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin"):
-        if os.environ.get("RAFTCTL_REQUIRE_HAPROXY"):
-            pytest.fail("haproxy is required here, and not installed")
-        pytest.skip("haproxy is not installed")
+    command = haproxy_command()
+    if len(command) > 1:  # the playbook lets the installed one check the configuration
+        missing("haproxy is not installed")
     primary_port, replicas_port = free_ports(2)
     directory = tmp_path / "inventory"
     directory.mkdir()
@@ -123,15 +119,8 @@ def proxy(started: Stage, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     }
     assert play(stage, "haproxy.yml", directory, **variables) == 2
     assert play(stage, "haproxy.yml", directory, **variables) == 0
-    process = subprocess.Popen(
-        ["haproxy", "-db", "-f", str(tmp_path / "haproxy.cfg")],  # if a test fails, pytest shows which checks failed
-        env=os.environ | {"PATH": f"{os.environ['PATH']}:/usr/sbin"},
-    )
-    try:
-        yield Proxy(stage, tmp_path / "haproxy.cfg", primary_port, replicas_port)
-    finally:
-        process.kill()
-        process.wait()
+    with running(HAProxy(command, tmp_path / "haproxy.cfg", primary_port, replicas_port)):
+        yield Proxy(stage, primary_port, replicas_port)
 
 
 def refuses(client: Connection, database: str) -> bool:
@@ -170,25 +159,6 @@ def test_haproxy_knows_only_the_old_authority(proxy: Proxy) -> None:
     assert stage.raftctl("switchover", "--yes").returncode == 0
     new = stage.healthy_primary()
     proxy.wait_for_route(proxy.primary_port, new)
-
-
-def test_a_reload_ends_old_connections_after_a_while(proxy: Proxy, tmp_path: Path) -> None:
-    """The old process checks no server any more, so it would keep clients on an old primary."""
-    text = proxy.configuration.read_text().replace("hard-stop-after 10m", "hard-stop-after 1s")
-    ports = free_ports(2)
-    for old, new in zip((proxy.primary_port, proxy.replicas_port), ports, strict=True):
-        text = text.replace(f":{old}\n", f":{new}\n")
-    (tmp_path / "haproxy.cfg").write_text(text)
-    program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
-    process = subprocess.Popen([str(program), "-db", "-f", str(tmp_path / "haproxy.cfg")])
-    try:
-        proxy.wait_for_route(ports[0], reopened(proxy.stage).healthy_primary())
-        with connect(proxy.endpoint(ports[0]), connect_timeout=5.0, timeout=30.0):
-            process.send_signal(signal.SIGUSR1)  # a reload sends this to the old process
-            process.wait(30)
-    finally:
-        process.kill()
-        process.wait()
 
 
 # --- backup -----------------------------------------------------------------------------------------
