@@ -125,7 +125,7 @@ def _bind(written: str, port: int) -> str:
 def _inner_address(proxy: Proxy) -> str:
     """Return where the script reaches HAProxy itself: the primary's port at a loopback address of its own.
 
-    So it needs no further port. A Unix socket is out of reach after `chroot`; an abstract one crashes 2.6 at a reload."""
+    So it needs no further port. `chroot` hides a Unix socket, and an abstract one crashes 2.6 at a reload."""
     if sys.platform != "linux":  # only 127.0.0.1 exists
         return f"127.0.0.1:{max(proxy.primary_port, proxy.replicas_port) + 1}"
     digest = hashlib.sha256(proxy.bind.encode()).digest()  # another HAProxy may have this port at another address

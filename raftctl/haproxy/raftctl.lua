@@ -47,13 +47,17 @@ local function drop_outdated_claims(cluster)
   end
 end
 
--- Of two claims, the later one counts: a MySQL group elects its primary before the epoch changes.
+-- Within an epoch, the newer claim counts: a MySQL group elects its primary before the epoch changes.
+local function beats(claim, other)
+  return is_later(claim, other) or (not is_later(other, claim) and claim.since > other.since)
+end
+
 local function choose_primary(cluster)
   drop_outdated_claims(cluster)
   local primary
   for _, member in ipairs(cluster.members) do
     local claim = member.claim
-    if claim and not claim.is_beaten and (not primary or claim.since > primary.claim.since) then primary = member end
+    if claim and not claim.is_beaten and (not primary or beats(claim, primary.claim)) then primary = member end
   end
   for _, member in ipairs(cluster.members) do
     if member.claim and member ~= primary then member.claim.is_beaten = true end -- until its controller repeats it
@@ -94,8 +98,10 @@ local function heard(cluster, member, role)
   if not member.answers then core.Info(("raftctl: the controller of %s answers"):format(member.name)) end
   cluster.heard_at, member.answers, member.silent_since, member.problem = now(), true, nil, nil
   member.role, member.tag, member.is_stalled = role, role.tag, role.primary == "stalled"
+  if is_later(role, cluster.latest) then cluster.latest = role end
   if role.primary == "yes" then
-    member.claim = { since = member.claim and member.claim.since or now(), incarnation = role.incarnation, epoch = role.epoch }
+    local known = role.incarnation > 0 and role or cluster.latest -- a restarted controller names no epoch yet
+    member.claim = { since = member.claim and member.claim.since or now(), incarnation = known.incarnation, epoch = known.epoch }
   elseif role.primary == "no" then
     member.claim = nil
   end
@@ -116,6 +122,7 @@ end
 
 local PROBLEMS = {
   [0] = "HAProxy's own socket is closed",
+  [502] = "it has closed the connection",
   [503] = "it is down, cannot be reached, or has a certificate of another CA",
   [504] = "timeout",
 }
@@ -159,7 +166,7 @@ local function parse_role(body)
   return role.epoch and role.incarnation and role or nil
 end
 
--- raftctl 1.0 has only the health checks. They name no epoch, so take the latest that is known.
+-- raftctl 1.0 has only the health checks. They name no epoch.
 local function ask_old_release(cluster, member)
   local role = { member = member.name, incarnation = 0, epoch = 0, wait = RETRY_SECONDS }
   for _, question in ipairs({ "primary", "replica" }) do
@@ -167,10 +174,6 @@ local function ask_old_release(cluster, member)
     if status ~= 200 and not body:match("^not ") then return nil, status end
     role[question] = status == 200 and "yes" or "no"
   end
-  for _, other in ipairs(role.primary == "yes" and cluster.members or {}) do
-    if is_later(other.role, role) then role.incarnation, role.epoch = other.role.incarnation, other.role.epoch end
-  end
-  role.elected = role.primary == "yes" and member.name or ""
   return role
 end
 
@@ -228,6 +231,7 @@ end
 local function start(name, address)
   local cluster = { name = name, address = address, members = {}, has_primary = false }
   cluster.heard_at, cluster.relayed_at, cluster.closed_at = 0, now(), now()
+  cluster.latest = { incarnation = 0, epoch = 0 }
   clusters[name] = cluster
   for member_name, server in pairs(core.backends[name .. "-primary"].servers) do
     local member = {

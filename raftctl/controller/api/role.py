@@ -36,6 +36,7 @@ class Verdict(enum.StrEnum):
 class Role(msgspec.Struct, frozen=True, kw_only=True):
     """The answer.
 
+    `incarnation`, `epoch`: 0 until a majority has confirmed this controller's log.
     `elected`: the member that may accept writes in this epoch, "" if none.
     `tag`: changes with all that a proxy must learn at once.
     `wait`: the seconds after which to ask again, if the tag has not changed."""
@@ -139,8 +140,8 @@ class RoleWatch:
             member=node.name,
             primary=primary,
             replica=replica_verdict(mysql, lag_max, confirmed=confirmed),
-            incarnation=state.incarnation,
-            epoch=state.epoch,
+            incarnation=state.incarnation if confirmed else 0,
+            epoch=state.epoch if confirmed else 0,
             elected=state.previous_primary if state.phase is Phase.SWITCHOVER else state.primary,
             tag=tag,
             wait=wait,

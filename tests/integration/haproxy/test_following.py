@@ -116,10 +116,13 @@ def test_controllers_that_restart_or_stay_dead_disconnect_nobody(scene: Scene) -
     scene.client_of(primary, reads=True)
     assert heard(scene.dial()) == primary.name
     for member in scene.members:
-        member.say(primary="unknown", replica="unknown", epoch=0, elected="")
+        member.say(primary="unknown", replica="unknown", incarnation=0, epoch=0, elected="")
         member.start_controller()
-    replica.say(epoch=1, elected=primary.name)
+    replica.say(incarnation=1, epoch=1, elected=primary.name)
     scene.let_ask(primary, 15)
+    primary.say(primary="yes")  # by the failsafe, still without an epoch
+    scene.members[2].say(incarnation=1, epoch=1, elected=replica.name)  # it is cut off, and behind
+    scene.let_ask(scene.members[2])
     assert heard(scene.dial()) == primary.name
     assert all(works(client) for client in clients)
 

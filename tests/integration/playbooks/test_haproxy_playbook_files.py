@@ -1,0 +1,54 @@
+"""Which files `haproxy.yml` writes, without a service manager."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.api_server import AUTHORITY
+from tests.support.haproxy import haproxy_command, missing
+
+PLAYBOOK = Path(__file__).resolve().parents[3] / "playbooks" / "haproxy.yml"
+
+
+def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path: Path) -> None:
+    if len(haproxy_command()) > 1:
+        missing("haproxy is not installed")
+    hosts = {f"db{number}": {"ansible_host": f"192.0.2.{number}"} for number in (1, 2, 3)}
+    (tmp_path / "proxies.json").write_text(json.dumps({"haproxy": {"hosts": {"lb": {"ansible_connection": "local"}}}}))
+    (tmp_path / "clusters.json").write_text(json.dumps({"orders": {"hosts": hosts, "vars": {"raftctl": {}}}}))
+    (tmp_path / "ca.crt").write_bytes(AUTHORITY.certificate)
+    own = "defaults\n  mode http\n  timeout client 5s\nfrontend shop\n  bind 127.0.0.1:8080\n"
+    (tmp_path / "haproxy.cfg").write_text(own)
+    values = {"package": "", "service": "", "become": False, "directory": str(tmp_path), "bind": "::1", "interval": 700}
+    values |= {"primary_port": 7000, "replica_lag_max": "1m", "authority": str(tmp_path / "ca.crt")}
+    variables = {f"haproxy_{name}": value for name, value in values.items()}
+    variables |= {"cluster": "orders", "ansible_python_interpreter": sys.executable}
+    command = [
+        "ansible-playbook",
+        "-i",
+        "proxies.json",
+        "-i",
+        "clusters.json",
+        str(PLAYBOOK),
+        "-e",
+        json.dumps(variables),
+    ]
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"}
+    done = subprocess.run(
+        command,
+        cwd=tmp_path,
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=280,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
+    assert (tmp_path / "haproxy.cfg").read_text() == own
+    added = (tmp_path / "raftctl.d" / "zz-raftctl-orders.cfg").read_text()
+    assert all(part in added for part in ("bind [::1]:7000\n", "bind [::1]:6447\n", "&wait=700ms&lag=60000ms\n"))
