@@ -54,6 +54,10 @@ class Scene:
         enough = member.requests + times
         wait_until(lambda: member.requests >= enough, what=f"requests to {member.name}", timeout=SECONDS)
 
+    def kill_controller(self, member: ScriptedMember) -> None:
+        member.controller.close()
+        wait_until(lambda: f"controller of {member.name}:" in self.proxy.log.read_text(), what="its last answer")
+
     def promote(self, new: ScriptedMember, epoch: int) -> None:
         new.say(primary="yes", replica="no", epoch=epoch, elected=new.name)
 
@@ -112,7 +116,7 @@ def test_controllers_that_restart_or_stay_dead_disconnect_nobody(scene: Scene) -
     primary, replica, _ = scene.members
     clients = scene.client_of(primary), scene.client_of(replica, reads=True)
     for member in scene.members:
-        member.controller.close()
+        scene.kill_controller(member)
     scene.client_of(primary, reads=True)
     assert heard(scene.dial()) == primary.name
     for member in scene.members:
@@ -149,7 +153,7 @@ def test_a_frozen_primary_is_left_and_its_late_claim_is_ignored(scene: Scene) ->
 def test_a_group_elects_in_the_same_epoch_while_the_old_controller_is_dead(scene: Scene) -> None:
     old, new, _ = scene.members
     client = scene.client_of(old)
-    old.controller.close()
+    scene.kill_controller(old)
     scene.promote(new, 1)
     assert heard(client) == ""
     client = scene.client_of(new)
@@ -211,7 +215,7 @@ def test_controllers_of_release_1_0_are_followed(scene: Scene) -> None:
     client = scene.client_of(old)
     scene.let_ask(old)
     new.is_old = True
-    old.controller.close()
+    scene.kill_controller(old)
     scene.promote(new, 8)
     assert heard(client) == ""
     scene.client_of(new)
