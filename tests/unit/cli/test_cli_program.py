@@ -31,6 +31,7 @@ READING = {
     "playbooks",
     "config show",
     "member list",
+    "generate haproxy",
     "inventory",
 }
 HARMLESS = {"pause", "resume"}  # they do not ask

@@ -53,6 +53,7 @@ ROUTES = {
     "OPTIONS /primary": EVERYBODY,
     "GET /replica": EVERYBODY,
     "OPTIONS /replica": EVERYBODY,
+    "GET /role": EVERYBODY,
     "GET /health": EVERYBODY,
     "OPTIONS /health": EVERYBODY,
     "GET /metrics": EVERYBODY,
