@@ -40,6 +40,11 @@ def attributes(data: bytes) -> dict[int, bytes]:
     return dict(_parts(_ATTRIBUTE, data))
 
 
+def attribute(kind: int, value: bytes) -> bytes:
+    """Encode one attribute of a request."""
+    return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
+
+
 def _parts(header: struct.Struct, data: bytes) -> Iterator[tuple[int, bytes]]:
     at = 0
     while at + header.size <= len(data):
