@@ -85,6 +85,14 @@ class CertificateFacts(msgspec.Struct, frozen=True):
     authority_days_left: float | None = None
 
 
+class VipReport(msgspec.Struct, frozen=True):
+    """The virtual IP on one host. `is_held`: the host has announced it. `problem`: why it would not work there."""
+
+    address: str
+    is_held: bool = False
+    problem: str = ""
+
+
 class MemberReport(msgspec.Struct, frozen=True):
     """A controller's report about its own host.
 
@@ -127,6 +135,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     fitness: Fitness = Fitness()  # by the table of requirements
     unsynced: bool = False
     forgot: bool = False
+    vip: VipReport | None = None  # None if the cluster has no virtual IP
 
     @property
     def observation(self) -> MySQLObservation | None:
