@@ -88,6 +88,11 @@ class GroupView(msgspec.Struct, frozen=True):
         return next((member for member in self.members if member.is_primary), None)
 
     @property
+    def is_electing(self) -> bool:
+        """Whether the group has lost its primary, and can elect another one."""
+        return self.has_majority and (self.primary is None or self.primary.state is GroupState.UNREACHABLE)
+
+    @property
     def has_majority(self) -> bool:
         """Whether this server sees a majority of the cluster's group.
 

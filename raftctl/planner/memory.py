@@ -301,8 +301,10 @@ class Memory:
     def rest_seconds(self, state: ClusterState, now: float) -> float:
         """Return the seconds until the next probe, if nothing triggers an earlier one."""
         mysql = self.report.mysql.state if self.report.mysql is not None else None
-        settled = mysql in _SETTLED and not self._is_awaited(state)
-        rest = self._pace.rest((state.version, mysql, self._is_starting), settled=settled, now=now)
+        group = seen.group if (seen := self.report.observation) else None
+        elects = group is not None and group.is_electing  # applications follow only when a probe finds the winner
+        settled = mysql in _SETTLED and not self._is_awaited(state) and not elects
+        rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
         return RETRY_SECONDS if self.failure else min(rest, state.settings.election_timeout / 2)
 
