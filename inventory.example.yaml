@@ -27,6 +27,10 @@ all:
           #   exit_state_action: READ_ONLY     # READ_ONLY | OFFLINE_MODE | ABORT_SERVER
           #   consistency: BEFORE_ON_PRIMARY_FAILOVER   # EVENTUAL | BEFORE | AFTER | BEFORE_AND_AFTER
 
+          # vip:                               # a virtual IP that moves with the primary: docs/vip.md
+          #   address: 192.0.2.50/24           # example; or IPv6
+          #   interface: eth0                  # example; default: the one in that subnet
+
           raft:
             election_timeout: 1s               # a host that falls silent is replaced after about one of these
             heartbeat_interval: 300ms          # the longest pause; default: 0.3 of election_timeout, at most 300ms
@@ -71,6 +75,7 @@ all:
 # Further variables of a host, with their defaults:
 #   raftctl_address: ansible_host              where the other members reach it, if not at ansible_host
 #   raftctl_mysql_port, raftctl_mysql_socket, raftctl_mysql_service   if not the cluster's
+#   raftctl_vip_interface                      if not the cluster's vip.interface
 #   ansible_become: true                       sudo, without a password, when the user is not root
 #   ansible_ssh_common_args: -J bastion        example; docs/inventory.md lists all connection variables
 #   ansible_python_interpreter: python3        if it is older than 3.11, raftctl looks for a newer one beside it

@@ -88,6 +88,8 @@ _CODES: dict[Topic, set[IssueCode]] = {
         IssueCode.TWO_BRANCHES,
         IssueCode.CONNECTIONS_USED_UP,
         IssueCode.ACTION_FAILING,
+        IssueCode.VIP_MISSING,
+        IssueCode.VIP_NOT_READY,
         IssueCode.DATA_DAMAGED,
     },
     Topic.REPLICATION: {
@@ -201,11 +203,12 @@ def _lagging(
 
 def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
     quorum = status.quorum
+    vip = f", VIP {status.vip.address} on {status.vip.holder or 'no known host'}" if status.vip else ""
     match topic:
         case Topic.QUORUM:
             return f"quorum {quorum.reachable}/{quorum.voters}, leader {status.leader}, term {status.term}"
         case Topic.PRIMARY:
-            return f"primary {status.primary} is writable, epoch {status.epoch}"
+            return f"primary {status.primary} is writable, epoch {status.epoch}{vip}"
         case Topic.REPLICATION:
             return f"{len(_working(status))} of {len(_replicas(status))} replicas replicate"
         case Topic.LAG:
@@ -215,7 +218,7 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
         case _:
             return (
                 f"primary {status.primary}, quorum {quorum.reachable}/{quorum.voters}, "
-                f"can lose {status.failures_tolerated} of its members"
+                f"can lose {status.failures_tolerated} of its members{vip}"
             )
 
 

@@ -180,6 +180,7 @@ def summary_text(status: ClusterStatus) -> str:
     parts = [
         f"quorum {_quorum(status)}",
         f"primary {status.primary or 'none'}",
+        *([f"VIP {status.vip.address} on {status.vip.holder or 'no known host'}"] if status.vip else []),
         *([f"{status.group_mode} mode"] if status.group_mode == MULTI_PRIMARY else []),
         f"can take {count(status.failures_tolerated, 'failure')}",
         "transactions at risk: unknown"

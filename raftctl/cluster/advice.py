@@ -65,6 +65,9 @@ ADVICE: Final = {
     IssueCode.PAUSED: "run `raftctl resume` when the work is done",
     IssueCode.SINGLE_POINT_OF_FAILURE: "repair the members that this line names. `raftctl explain {member}` shows "
     "the steps",
+    IssueCode.VIP_MISSING: "`raftctl doctor` names the fix. If the VIP would work on another member, run "
+    "`raftctl switchover`",
+    IssueCode.VIP_NOT_READY: "repair this before {member} becomes the primary: `raftctl doctor` names the fix",
 }
 
 # What to do instead of waiting, if nothing makes progress.

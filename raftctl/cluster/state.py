@@ -76,7 +76,8 @@ class ServerCertificate(msgspec.Struct, frozen=True):
 
 FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
 TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
-SETTING_VERSIONS = {"acknowledge_from": 3}  # the cluster version that any value but the default needs
+# The cluster version that any value but the default needs.
+SETTING_VERSIONS = {"acknowledge_from": 3, "vip_address": 3, "vip_interface": 3}
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -97,6 +98,9 @@ class Settings(msgspec.Struct, frozen=True):
     group_unreachable_majority_timeout: int = 0
     group_exit_state_action: str = "READ_ONLY"
     group_consistency: str = "BEFORE_ON_PRIMARY_FAILOVER"
+
+    vip_address: str = ""  # with its prefix length (`raftctl.cluster.vip`); "" if there is no virtual IP
+    vip_interface: str = ""  # "" means: the one in that subnet
 
     @property
     def needs_version(self) -> int:

@@ -34,6 +34,7 @@ from raftctl.cluster.status_model import (
     Quorum,
     RaftRow,
 )
+from raftctl.cluster.vip_status import vip_issues, vip_row
 
 
 class DirectAnswer(msgspec.Struct, frozen=True):
@@ -102,6 +103,7 @@ def build_status(
     rows = tuple(_member_row(evidence, name, now_via or {}) for name in sorted(evidence.members))
     found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
     outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
+    found = tuple(sorted((*found, *vip_issues(state, evidence.facts)), key=lambda issue: not issue.code.critical))
     issues = _two_branches(evidence) + found + tuple(fitness_issues(evidence.facts))
     issues += tuple(forgetting_issues(state, evidence.facts))
     issues += outsider_issues(state, outsiders) + _failing_actions(evidence) + _held_back(evidence)
@@ -130,6 +132,7 @@ def build_status(
         notices=notices(evidence.facts),
         failover_automatic=state.settings.failover_automatic if state else None,
         group_mode=_group_mode(evidence),
+        vip=vip_row(state, evidence.facts),
     )
 
 

@@ -69,6 +69,8 @@ class IssueCode(enum.StrEnum):
     PAUSED = "paused"
     OUTSIDER_ACKNOWLEDGES = "outsider-acknowledges"
     SINGLE_POINT_OF_FAILURE = "single-point-of-failure"
+    VIP_MISSING = "vip-missing"
+    VIP_NOT_READY = "vip-not-ready"
 
     @property
     def critical(self) -> bool:
@@ -86,6 +88,7 @@ _CRITICAL = frozenset(
         IssueCode.TWO_BRANCHES,
         IssueCode.ACKS_SHORT,
         IssueCode.SEMI_SYNC_OFF,
+        IssueCode.VIP_MISSING,
     }
 )
 
@@ -249,6 +252,13 @@ class Outsider(msgspec.Struct, frozen=True):
         return reader_text(self.user, self.address, self.server_id)
 
 
+class VipRow(msgspec.Struct, frozen=True):
+    """The virtual IP. `address` has its prefix length. `holder` is None if no controller reports that it has it."""
+
+    address: str
+    holder: str | None
+
+
 class ClusterStatus(msgspec.Struct, frozen=True):
     """The status of the whole cluster.
 
@@ -277,6 +287,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     failover_automatic: bool | None = None  # the setting `failover.automatic`
     group_mode: str | None = None
     notices: tuple[Notice, ...] = ()
+    vip: VipRow | None = None
 
     @property
     def unasked(self) -> str:

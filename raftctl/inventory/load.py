@@ -36,6 +36,7 @@ from raftctl.inventory.model import (
 from raftctl.inventory.sources import read_inventory
 from raftctl.inventory.ssh_access import ssh_access
 from raftctl.inventory.templates import filled
+from raftctl.inventory.vip_settings import interface_name, is_unset, vip_settings
 from raftctl.inventory.yaml_file import parse_yaml
 
 # The settings that `raftctl config` can change: name in the inventory -> field of Settings.
@@ -47,6 +48,8 @@ SETTINGS = {
     "failover.cooldown": "failover_cooldown",
     "raft.election_timeout": "election_timeout",
     "raft.heartbeat_interval": "heartbeat_interval",
+    "vip.address": "vip_address",
+    "vip.interface": "vip_interface",
 }
 GROUP_SETTINGS = {f"group.{name}": f"group_{name}" for name in CHANGEABLE}  # only with the engine `group`
 
@@ -192,7 +195,10 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     values: dict[str, Any] = {**as_written(running, engine)}
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
         values["raft.heartbeat_interval"] = None
-    for name, value in {**values, **changes}.items():
+    values |= changes
+    if is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
+        values["vip.interface"] = None  # it goes with the address
+    for name, value in values.items():
         if name not in known and name not in SETTINGS:
             refuse_group_setting(where, name)
             hint = suggestion(name, known)
@@ -226,9 +232,10 @@ def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...])
         section[key] = value
 
 
-def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[str, str | bool | int]:
-    """Return the changeable settings, with names and values as in the inventory."""
+def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[str, str | bool | int | None]:
+    """Return the changeable settings, with names and values as in the inventory. None: not set."""
     values = {name: getattr(settings, field) for name, field in _changeable(engine).items()}
+    values |= {name: None for name, value in values.items() if value == ""}
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
 
 
@@ -293,6 +300,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
                 "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
             ),
             **group,
+            **vip_settings(top),
         ),
         group_settings=group,
         acknowledge_from=acknowledge_from,
@@ -359,6 +367,7 @@ def _host(
         zone=own.text("zone", "", pattern=_ZONE, form=f"text of at most {ZONE_LENGTH_MAX} characters"),
         priority=own.integer("priority", 0, low=-PRIORITY_MAX, high=PRIORITY_MAX),
         python=_python(ansible),
+        vip_interface=interface_name(own, "vip_interface"),
     )
     if host.has_mysql and not host.services:
         host = msgspec.structs.replace(host, unnamed=frozenset(key for key in unnamed if own.raw(key) is None))

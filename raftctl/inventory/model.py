@@ -77,6 +77,7 @@ class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
     priority: int
     python: str = PYTHON
     unnamed: frozenset[str] = frozenset()
+    vip_interface: str = ""  # instead of the cluster's
 
     def found(self, **values: str | int) -> InventoryHost:
         """Return this host with `values` for those of its fields that are `unnamed`."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.names import in_account
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import fault, format_duration
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, data_names, join_address
@@ -23,6 +23,7 @@ def check(clusters: Mapping[str, ClusterInventory]) -> None:
         _check_times(cluster)
         _check_reachable(cluster)
     _check_nothing_shared(clusters)
+    _check_vips(clusters)
 
 
 def _check_one_cluster_each(clusters: Mapping[str, ClusterInventory]) -> None:
@@ -123,6 +124,23 @@ def _check_nothing_shared(clusters: Mapping[str, ClusterInventory]) -> None:
                         else f"{thing} is also this host's {other_setting}",
                     )
                 taken[place, thing] = (host.name, setting)
+
+
+def _check_vips(clusters: Mapping[str, ClusterInventory]) -> None:
+    """Refuse a VIP that is the address of a host or of another cluster, or behind which mysqld's port would change."""
+    hosts = [host for cluster in clusters.values() for host in cluster.hosts]
+    taken = {address: f"the address of {host.name}" for host in hosts for address in (host.ssh.host, host.address)}
+    for cluster in clusters.values():
+        if not (ip := cluster.settings.vip_address.partition("/")[0]):
+            continue
+        where = (cluster.name, "raftctl", "vip", "address")
+        if ip in taken:
+            fault(where, f"{ip} is {taken[ip]}", hint="choose a free address: the VIP moves from host to host")
+        taken[ip] = f"the VIP of {cluster.name}"
+        data = [host for host in cluster.hosts if host.role is MemberRole.DATA and "mysql_port" not in host.unnamed]
+        if len(ports := sorted({host.mysql_port for host in data})) > 1:
+            what = f"needs the same MySQL port on all data members, but they have {', '.join(map(str, ports))}"
+            fault(where, what, hint="give them the same port, or use HAProxy")
 
 
 def _places(host: InventoryHost) -> Iterator[tuple[str, str, str]]:

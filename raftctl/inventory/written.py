@@ -15,7 +15,7 @@ def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
     mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
     flat = {
         "engine": cluster.engine.value,
-        **as_written(settings, cluster.engine),
+        **{name: value for name, value in as_written(settings, cluster.engine).items() if value is not None},
         **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
         **({"group.group_name": settings.group_name} if settings.group_name else {}),
         "raft.log_batch_size": cluster.log_batch_size,

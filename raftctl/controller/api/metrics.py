@@ -7,7 +7,7 @@ import math
 
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 
-from raftctl.cluster.facts import MySQLState, Outlook
+from raftctl.cluster.facts import MySQLState, Outlook, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.controller.node import Node
 
@@ -32,6 +32,7 @@ class Sample:
     lag_seconds: float | None = None
     group: GroupView | None = None
     outlook: Outlook | None = None  # on the leader
+    vip: VipReport | None = None
 
 
 def read(node: Node) -> Sample:
@@ -53,6 +54,7 @@ def read(node: Node) -> Sample:
         lag_seconds=0.0 if writable else seen.apply_lag_seconds if seen else None,
         group=seen.group if seen else None,
         outlook=node.leader.outlook(),
+        vip=node.report().vip,
     )
 
 
@@ -77,6 +79,9 @@ def render(sample: Sample) -> bytes:
     gauge("raftctl_replication_lag_seconds", "Lag of the applier; 0 on the primary, NaN if unknown", lag)
     gauge("raftctl_epoch", "Epoch: grows with every change of primary", sample.epoch)
     gauge("raftctl_writable", "1 if this mysqld is the writable primary", sample.writable)
+    if vip := sample.vip:
+        gauge("raftctl_vip_held", "1 if this host holds the VIP; only with a VIP", vip.is_held, address=vip.address)
+        gauge("raftctl_vip_ready", "1 if nothing keeps the VIP from working here; only with a VIP", not vip.problem)
     if outlook := sample.outlook:
         at_risk = math.nan if outlook.transactions_at_risk is None else outlook.transactions_at_risk
         weak = len(outlook.single_points)

@@ -63,6 +63,8 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "failover.cooldown": "30s",
         "raft.election_timeout": "500ms",
         "raft.heartbeat_interval": "300ms",
+        "vip.address": None,
+        "vip.interface": None,
     }
     assert changed_settings(inventory, "orders", Settings(election_timeout=0.5), written) == RUNNING
 
