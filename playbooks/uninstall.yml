@@ -1,7 +1,8 @@
 ---
 # Remove raftctl from the hosts of a cluster. What is left is plain MySQL replication: the primary stays writable, and the
 # replicas go on, also after a restart. Nothing fails over any more. MySQL's settings get the values that they had before
-# `raftctl bootstrap`, so writes wait for acknowledgements only if they did then.
+# `raftctl bootstrap`, so writes wait for acknowledgements only if they did then. A virtual IP stays on the primary until
+# its host restarts.
 #
 # If no server accepts writes, for example because the majority is lost, choose the one that will: -e uninstall_primary=NAME
 #
@@ -67,6 +68,17 @@
           a host that keeps raftctl
         quiet: true
       run_once: true
+
+    # Before the units stop: without them, the address would expire within seconds.
+    - name: Leave the virtual IP on the primary
+      ansible.builtin.command:
+        argv: "{{ leave_vip + (['--take'] if is_primary else []) }}"
+        removes: "{{ raftctl_directory }}/state/vip.json"
+      vars:
+        leave_vip: [/opt/raftctl/raftctl, controller, leave-vip, --config, "{{ raftctl_directory }}/controller.yaml"]
+      register: left_vip
+      failed_when: left_vip is failed and left_vip.rc | default(0) != 2  # 2: an earlier run has deleted raftctl
+      when: is_primary or read_only[inventory_hostname] == '0'
 
     # A witness has no watchdog, and systemctl does nothing at all if one of the units does not exist.
     - name: Stop both units together, because each restarts the other

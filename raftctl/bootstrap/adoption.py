@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap import formation, give_back, undo
+from raftctl.bootstrap import formation, give_back, undo, vip_on_host
 from raftctl.bootstrap.change_over import change_over, connected
 from raftctl.bootstrap.existing_group import ExistingGroup
 from raftctl.bootstrap.harmless import announce_harmless
@@ -84,10 +84,13 @@ class Adoption:
         has_replicas = in_use and cluster.engine is not Engine.GROUP
         self._acknowledging = [one for one in self._replicas if has_replicas and one.host.role is MemberRole.DATA]
         self._may_be_formed = False
+        self._had_vip = False  # another tool had left the address on the primary
         self._is_taken = False  # by the controllers of another bootstrap
 
     def run(self) -> None:
         """Raises RaftctlError, whose notes say what state the servers are in."""
+        if self._cluster.settings.vip_address:
+            self._had_vip = bool(vip_on_host.survey(self._primary.host, self._cluster.settings, probes=False).present)
         try:
             self._install()
             self._change_replicas()
@@ -111,12 +114,22 @@ class Adoption:
             lines = ["the controllers may have taken over: see `raftctl status`, and run the same command again"]
         else:
             wiped = [plan for plan in self._plans if self._may_be_formed or plan.host.name in self._new]
-            lines = undo.put_back(wiped, self._primary, self._replicas, may_be_formed=self._may_be_formed)
+            lines = self._leave_vip()
+            lines += undo.put_back(wiped, self._primary, self._replicas, may_be_formed=self._may_be_formed)
         for line in lines:
             error.add_note(line)
             if not isinstance(error, RaftctlError):  # nobody shows its notes
                 with contextlib.suppress(Exception):
                     self._progress(line)
+
+    def _leave_vip(self) -> list[str]:
+        """The controller may have given an adopted address a lifetime. Return a line if that stays so."""
+        try:
+            if self._had_vip and self._may_be_formed:
+                vip_on_host.leave_for_good(self._primary.host)
+        except RaftctlError as error:
+            return [f"not put back: the VIP may be gone; add it on the primary with `ip address add`: {error}"]
+        return []
 
     # --- before the controllers act --------------------------------------------------------------------
 

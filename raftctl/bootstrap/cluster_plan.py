@@ -37,7 +37,7 @@ def plan_servers(
     `primary`: the server that applications use, "" if there is none. `is_formed`: the cluster exists already.
     `taken_ids`: the server_ids of members that are not in `facts`."""
     servers = [
-        Server(cluster.host(name), found.startup, found.state, found.addresses)
+        Server(cluster.host(name), found.startup, found.state, found.addresses, bool(cluster.settings.vip_address))
         for name, found in facts.items()
         if found.startup is not None and found.state is not None
     ]

@@ -13,6 +13,7 @@ from raftctl.bootstrap.credentials.cluster_ca import KeyPair, is_current, issue_
 from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
 from raftctl.bootstrap.server_plan import ServerPlan
+from raftctl.bootstrap.vip_on_host import interface_files
 from raftctl.cluster.state import Member, Settings
 from raftctl.cluster.timers import with_times
 from raftctl.hosts.reach import reach
@@ -153,6 +154,7 @@ def _files(
     secrets = [HostFile(layout.secrets, c.dump_secrets(credentials.secrets), 0o600)] if host.has_mysql else []
     return [
         *secrets,
+        *interface_files(host),
         HostFile(layout.authority, credentials.authority.certificate, 0o644),
         HostFile(layout.key, pair.key, 0o600),
         HostFile(layout.certificate, pair.certificate, 0o644),

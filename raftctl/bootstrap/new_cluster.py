@@ -10,6 +10,7 @@ from raftctl.bootstrap.checks.finding import Finding, failure
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.reachability import check_reachability
 from raftctl.bootstrap.checks.startup import startup_error
+from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.harmless import find_harmless, harmless_among
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
@@ -74,4 +75,5 @@ def plan_adoption(
             if error := startup_error(reach(host), host.mysql_socket, variables):
                 what = f"mysqld would not start again with its option files: {error}"
                 findings.append(failure(name, "settings", what, "correct them: see `mysqld --validate-config`"))
+    findings += check_vip(cluster, cluster.settings, Situation(primary=first.name, rebound=rebound(plans)))
     return plans, findings + check_reachability(cluster, facts)

@@ -19,6 +19,7 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failure
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.upgrade_checks import check_upgrade
+from raftctl.bootstrap.checks.vip_checks import check_running
 from raftctl.bootstrap.checks.write_rate import check_write_rate
 from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
@@ -118,7 +119,8 @@ def _examine_plan(
     """Plan as bootstrap does, and return what it would refuse or warn of."""
     if has_cluster:
         primary = writable_server(facts)
-        return plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True)[1]
+        plans, findings = plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True)
+        return findings + check_running(cluster, primary=primary, plans=plans)
     try:
         require_odd_number(cluster)
         first = find_primary(cluster, facts, secrets)
@@ -398,6 +400,8 @@ class _Bootstrap:
             waits = state.variables[_ACKS] if state.is_on("rpl_semi_sync_source_enabled") else "0"
             self._note([f"{first.name}: {_ACKS}: {waits} -> {acks}"] if waits != str(acks) else [])
         self._note([f"cluster initialized with {first.name} as primary: {first.why}"])
+        if vip := self._cluster.settings.vip_address:
+            self._note([f"{first.name}: holds the VIP {vip}, which moves with the primary from now on"])
         if self._cluster.engine is not Engine.GROUP:
             settings = self._cluster.settings
             meaning = durability.describe(settings, data_names(self._cluster.hosts))

@@ -31,12 +31,13 @@ _DEFAULT_SERVER_ID: Final = "1"
 
 
 class Server(NamedTuple):
-    """A mysqld as it was found. `addresses`: its host's, if it listens only on loopback."""
+    """A mysqld as it was found. `addresses`: its host's, if it listens only on loopback. `has_vip`: of the cluster."""
 
     host: InventoryHost
     startup: Startup
     state: RunState
     addresses: Sequence[str] = ()
+    has_vip: bool = False
 
     @property
     def version(self) -> ServerVersion:
@@ -198,7 +199,10 @@ def _wanted(
     bound = variables["bind_address"]
     if "bind_address" in ours or (is_loopback_only(bound) and host.address not in LOOPBACK):
         value = ",".join([bound, *server.addresses]) if is_loopback_only(bound) else bound
-        listed += [Setting("bind_address", value, "the other members can connect", When.RESTART, outlives=True)]
+        why = "the other members can connect"
+        if server.has_vip:  # mysqld cannot name an address that the host lacks at its start
+            value, why = "*", "the other members can connect, and applications at the VIP"
+        listed += [Setting("bind_address", value, why, When.RESTART, outlives=True)]
     # A later setting replaces an earlier one. With other names for its logs, mysqld would not find the old ones.
     settings = {(s.variable, s.value if s.name == "plugin_load_add" else ""): s for s in listed}
     for name in ("log_bin", "relay_log"):

@@ -86,14 +86,18 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     """Change settings of the running cluster.
 
     Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
-    raft.election_timeout, raft.heartbeat_interval. With `engine: group` also: group.single_primary_mode,
-    group.member_expel_timeout, group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The
-    inventory file does not change: write the new values into it yourself.
+    raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface. With `engine: group` also:
+    group.single_primary_mode, group.member_expel_timeout, group.unreachable_majority_timeout, group.exit_state_action,
+    group.consistency. The inventory file does not change: write the new values into it yourself.
+
+    vip.address=none removes the virtual IP. A new one is first checked on the hosts, through SSH.
 
     If a change raises the cluster version, the plan says so: you cannot roll back to raftctl 1.0.0 afterwards.
 
     Example: raftctl config set durability=all failover.cooldown=30s
     """
+    if empty := [text for text in changes if text.strip() in ("vip.address=", "vip.interface=")]:
+        raise UsageError(f"{empty[0]} has no value", hint=f"to remove the setting, write {empty[0].strip()}none")
     asked = parse_settings(changes)
     _change(options, lambda _state: _parsed(asked), dry_run=dry_run, yes=yes, confirms="acknowledge_from" in asked)
 
@@ -174,9 +178,19 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms
     _check_timers(state, settings)
     after = as_written(settings, state.engine)
     plan = _differences(as_written(state.settings, state.engine), after) + _consequences(now, state, settings)
+    moves_vip = [state.settings.vip_address, state.settings.vip_interface] != [
+        settings.vip_address,
+        settings.vip_interface,
+    ]
+    if moves_vip:
+        from raftctl.cli import config_vip
+
+        plan += config_vip.consequences(cluster.inventory, state, settings)
     question = f"Change these settings of {cluster.name}?"
     if not approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
         return
+    if moves_vip and settings.vip_address:
+        config_vip.tell_interfaces(cluster.inventory, state)
     if plan:
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
@@ -190,6 +204,8 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms
     if late:
         text = f"the setting is changed, but {', '.join(late)} may still acknowledge from memory: see `raftctl status`"
         line(text, "yellow", label="warning: ", file=sys.stderr)
+    if moves_vip and settings.vip_address:
+        config_vip.wait_until_held(cluster, settings.vip_address, options.timeout)
 
 
 def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
@@ -259,7 +275,7 @@ def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[st
 
 
 def _text(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
+    return str(value).lower() if isinstance(value, bool | None) else str(value)
 
 
 def _parsed(changes: Mapping[str, str]) -> dict[str, Any]:

@@ -21,14 +21,15 @@ NICE: Final = -10  # CPU priority of the controller and the watchdog
 
 _HARDENING: Final = """\
 # CAP_KILL and CAP_DAC_OVERRIDE: mysqld and its files belong to the user mysql
-CapabilityBoundingSet=CAP_KILL CAP_DAC_OVERRIDE CAP_CHOWN CAP_FOWNER
+# CAP_NET_ADMIN, CAP_NET_RAW and AF_PACKET: to set and announce a virtual IP, which can be configured at any time
+CapabilityBoundingSet=CAP_KILL CAP_DAC_OVERRIDE CAP_CHOWN CAP_FOWNER CAP_NET_ADMIN CAP_NET_RAW
 NoNewPrivileges=yes
 ProtectSystem=full
 PrivateDevices=yes
 ProtectKernelTunables=yes
 ProtectKernelModules=yes
 ProtectControlGroups=yes
-RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK AF_PACKET
 RestrictNamespaces=yes
 RestrictRealtime=yes
 RestrictSUIDSGID=yes

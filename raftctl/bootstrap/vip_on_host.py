@@ -1,0 +1,114 @@
+"""The virtual IP on a host, seen from the operator's machine. Calls raise HostError."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import socket
+import struct
+import sys
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+import raftctl
+from raftctl import hosts
+from raftctl.bootstrap.install import runtime
+from raftctl.bootstrap.install.system import HostFile, read_platform
+from raftctl.cluster import vip as rules
+from raftctl.cluster.codec import from_json
+from raftctl.cluster.state import Settings
+from raftctl.controller.vip.files import INTERFACE_FILE, NOTE_FILE, parse_note
+from raftctl.errors import HostError
+from raftctl.hosts import addresses, neighbours, netlink, tcp_sockets, vip_survey
+from raftctl.hosts.reach import reach
+from raftctl.inventory.model import InventoryHost
+from raftctl.member_files.layout import HostLayout
+
+COMMAND_SECONDS: Final = 20.0
+# Each of these imports only the standard library and those before it.
+_MODULES: Final = (raftctl, rules, hosts, netlink, addresses, neighbours, tcp_sockets, vip_survey)
+_SURVEY: Final = """import json, sys, types
+for name, source in json.load(sys.stdin).items():
+    sys.modules[name] = types.ModuleType(name)
+    exec(source, vars(sys.modules[name]))
+from raftctl.hosts.vip_survey import survey
+address, interface, port, member, probes = sys.argv[1:]
+print(json.dumps(survey(address, interface, int(port), member, probes=bool(probes))))
+"""
+_PEER: Final = struct.Struct("3i")  # ucred: process, user, group
+
+
+class Survey(msgspec.Struct, frozen=True, kw_only=True):
+    """What a host knows about a VIP.
+
+    `obstacles`: by the kinds of `hosts.vip_survey`. `interface`: where the address would go.
+    `present`: where the host has it, in the words of `ip address`. `expires`: it has a lifetime there.
+    `is_own`: the member's name resolves to it. `hardware`: the addresses of the host's interfaces.
+    `answers`: the hardware addresses that have answered for the VIP."""
+
+    obstacles: dict[str, str] = {}
+    interface: str = ""
+    present: tuple[str, ...] = ()
+    expires: bool = True
+    is_own: bool = False
+    hardware: tuple[str, ...] = ()
+    answers: tuple[str, ...] = ()
+    keepalived_runs: bool = False
+    keepalived_has_it: bool = False
+
+
+def survey(host: InventoryHost, settings: Settings, *, probes: bool) -> Survey:
+    """This sends the code along, because the host may have no raftctl. `probes`: ask who has the address."""
+    machine, python = reach(host), sys.executable
+    if not host.services:
+        target = read_platform(machine, host).target
+        if problem := runtime.unsuitable(target):
+            raise HostError(f"{host.name}: {problem}")
+        python = target.program
+    interface = host.vip_interface or settings.vip_interface
+    arguments = [settings.vip_address, interface, str(host.mysql_port), host.address, "yes" if probes else ""]
+    sources = json.dumps({module.__name__: inspect.getsource(module) for module in _MODULES}).encode()
+    argv = [*_in_its_network(host), python, "-I", "-S", "-c", _SURVEY, *arguments]
+    try:
+        return from_json(machine.run(argv, data=sources, timeout=COMMAND_SECONDS).stdout, Survey)
+    except msgspec.DecodeError as error:
+        raise HostError(f"{host.name}: {python} did not print valid JSON: {error}") from None
+
+
+def noted_address(host: InventoryHost) -> tuple[str, str] | None:
+    """Return the VIP and the interface that the host's controller uses, None if it knows of none."""
+    note = parse_note(reach(host).read_file(f"{HostLayout(host.directory).state}/{NOTE_FILE}") or b"")
+    return (str(note.vip.address), note.vip.interface) if note else None
+
+
+def interface_files(host: InventoryHost) -> list[HostFile]:
+    """Return the file that tells the controller of `raftctl_vip_interface`. None if the host never had that."""
+    path = f"{HostLayout(host.directory).state}/{INTERFACE_FILE}"
+    is_needed = host.has_mysql and (host.vip_interface or reach(host).read_file(path))
+    return [HostFile(path, host.vip_interface.encode(), 0o600)] if is_needed else []
+
+
+def leave_for_good(host: InventoryHost) -> None:
+    """Let the host keep the VIP after its controller has stopped, or get it back."""
+    program = [sys.executable, "-m", "raftctl"] if host.services else [runtime.PROGRAM]
+    command = ["controller", "leave-vip", "--take", "--config", HostLayout(host.directory).config]
+    reach(host).run([*_in_its_network(host), *program, *command], timeout=COMMAND_SECONDS)
+
+
+def _in_its_network(host: InventoryHost) -> list[str]:
+    """Return what must precede a command for a sandbox's host, which has its supervisor's network namespace."""
+    if not host.services:
+        return []
+    try:
+        with socket.socket(socket.AF_UNIX) as supervisor:
+            supervisor.settimeout(COMMAND_SECONDS)
+            supervisor.connect(host.services)
+            pid = _PEER.unpack(supervisor.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))[0]
+        space = Path(f"/proc/{pid}/ns/net")
+        if space.readlink() == Path("/proc/self/ns/net").readlink():
+            raise HostError(f"{host.name} has no network of its own", hint="create a sandbox with --network netns")
+    except OSError as error:
+        raise HostError(f"{host.name}: its supervisor does not answer: {error.strerror or error}") from None
+    return ["nsenter", f"--net={space}"]
