@@ -102,6 +102,10 @@ def up(
         bool,
         typer.Option("--no-bootstrap", help="Start only the MySQL servers, to rehearse `doctor` and `bootstrap`."),
     ] = False,
+    vip: Annotated[
+        bool,
+        typer.Option("--vip", help="Give the cluster a virtual IP that this machine reaches. Needs --network netns."),
+    ] = False,
     base_image: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Start a test cluster in DIR and wait until it is healthy.
@@ -128,12 +132,15 @@ def up(
         image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
         mysql_options=tuple(read_argument(argument, _warn) for argument in mysql_options or ()),
         bootstrap=not no_bootstrap,
+        vip=vip,
     )
     given = None if nodes is None and shape == Shape() else shape
     with shown() as progress:
         sandbox = bring_up(directory, given, timeout=options.timeout, progress=progress)
     text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {sandbox.inventory} status"
     lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)
+    if address := sandbox.layout.cluster_settings.get("vip.address"):
+        lines.append(f"the VIP in its inventory is {address}")
     if sandbox.layout.mysql_options:
         lines.insert(0, f"your options, with the sandbox's changes marked: {sandbox.directory}/NAME/dba-*.cnf")
     _report(sandbox, lines, options)

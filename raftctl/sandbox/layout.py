@@ -31,6 +31,7 @@ KEY_FILE, KNOWN_HOSTS_FILE = "key", "known_hosts"  # for SSH to the containers
 _FILE = "sandbox.json"
 _MYSQL_PORT, _ADMIN_PORT, _RAFT_PORT, _API_PORT = 3306, 33062, 8007, 8008  # always free in a new namespace
 _MEMBERS_MAX = 9
+_VIP_HOST_NUMBER = 100
 _LONGEST_SOCKET = "/w99/run/supervisor.sock.lock"
 
 
@@ -38,7 +39,8 @@ class Shape(msgspec.Struct, frozen=True):
     """What `sandbox up` starts.
 
     `settings`: the cluster's settings, such as {"failover.cooldown": "5s"}. `image`: if set, the hosts are containers
-    based on it. `mysql_options`: the DBA's option files. `bootstrap`: if false, only the servers start."""
+    based on it. `mysql_options`: the DBA's option files. `bootstrap`: if false, only the servers start.
+    `vip`: the cluster gets a virtual IP in the members' subnet."""
 
     nodes: int = 3
     witnesses: int = 0
@@ -47,6 +49,7 @@ class Shape(msgspec.Struct, frozen=True):
     image: str = ""
     mysql_options: tuple[OptionFile, ...] = ()
     bootstrap: bool = True
+    vip: bool = False
 
     def with_engine(self) -> Shape:
         """Name the engine, even the default: `--engine semi-sync` changes nothing."""
@@ -75,6 +78,7 @@ class Layout(msgspec.Struct, frozen=True):
     image: str = ""
     mysql_options: tuple[OptionFile, ...] = ()
     bootstrap: bool = True
+    vip: bool = False
 
     def member(self, name: str) -> SandboxMember:
         """Return the member. Raises UsageError if there is none with this name."""
@@ -88,7 +92,15 @@ class Layout(msgspec.Struct, frozen=True):
         witnesses = sum(member.witness for member in self.members)
         namespaces = bool(self.subnet) and not self.image
         nodes = len(self.members) - witnesses
-        return Shape(nodes, witnesses, namespaces, self.settings, self.image, self.mysql_options, self.bootstrap)
+        return Shape(
+            nodes, witnesses, namespaces, self.settings, self.image, self.mysql_options, self.bootstrap, self.vip
+        )
+
+    @property
+    def cluster_settings(self) -> dict[str, str]:
+        """The settings for the inventory."""
+        address = {"vip.address": f"{self.subnet.rpartition('.')[0]}.{_VIP_HOST_NUMBER}/24"} if self.vip else {}
+        return address | self.settings
 
     @property
     def is_rehearsal(self) -> bool:
@@ -125,6 +137,7 @@ class Layout(msgspec.Struct, frozen=True):
             address=member.address,
             port=member.mysql_port,
             admin_port=member.admin_port,
+            has_own_network=bool(self.subnet),
         )
 
 
@@ -166,9 +179,13 @@ def plan(directory: Path, shape: Shape) -> Layout:
         raise UsageError(
             "--mysql-options and --no-bootstrap work only with --driver local", hint="omit --driver docker"
         )
+    if (shape.vip or "vip.address" in shape.settings) and not (shape.namespaces or shape.image):
+        raise UsageError("a VIP needs hosts that have addresses of their own", hint="add --network netns")
     tag = hashlib.sha256(os.fsencode(directory)).hexdigest()[:6]
     subnet = free_subnet(int(tag, 16)) if shape.namespaces or shape.image else ""
-    layout = Layout((), shape.settings, tag, subnet, shape.image, tuple(shape.mysql_options), shape.bootstrap)
+    layout = Layout(
+        (), shape.settings, tag, subnet, shape.image, tuple(shape.mysql_options), shape.bootstrap, shape.vip
+    )
     for witness in [False] * shape.nodes + [True] * shape.witnesses:
         layout = extend(layout, witness=witness)
     for file in shape.mysql_options:
@@ -208,7 +225,7 @@ def inventory(directory: Path, layout: Layout) -> str:
             "ansible_ssh_common_args": f"-o UserKnownHostsFile={directory / KNOWN_HOSTS_FILE}",
         }
     hosts = {member.name: _host_variables(directory, layout, member) for member in layout.members}
-    cluster = {"vars": {**access, "raftctl": _nested(layout.settings)}, "hosts": hosts}
+    cluster = {"vars": {**access, "raftctl": _nested(layout.cluster_settings)}, "hosts": hosts}
     return str(yaml.safe_dump({"all": {"children": {CLUSTER: cluster}}}, sort_keys=False))
 
 

@@ -31,6 +31,7 @@ class MySQLPlace(msgspec.Struct, frozen=True):
     address: str  # mysqld listens on this address, and other members connect to it
     port: int
     admin_port: int
+    has_own_network: bool = False  # then mysqld listens on every address there, which a VIP needs
 
     @property
     def datadir(self) -> Path:
@@ -177,7 +178,7 @@ def _place_settings(place: MySQLPlace) -> list[Setting]:
         Setting("socket", quoted(str(place.socket))),
         Setting("pid_file", quoted(str(place.socket.with_name("mysqld.pid")))),
         Setting("log_error", quoted(str(place.error_log))),
-        Setting("bind_address", place.address),
+        Setting("bind_address", "*" if place.has_own_network else place.address),
         Setting("port", str(place.port)),
         Setting("admin_port", str(place.admin_port), "mysqld listens on it only if admin_address is set"),
         Setting("loose_mysqlx", "OFF", "the X plugin would need another port; some builds lack this plugin"),
