@@ -300,6 +300,7 @@ class Node:
             tasks["watching mysqld"] = self.reconciler.run
             tasks["watching the lease"] = self.reconciler.watch_lease
             tasks["keeping the failsafe"] = self.reconciler.failsafe.run
+            tasks["keeping the VIP"] = self.reconciler.vip.run
             tasks["syncing the relay log"] = self.reconciler.keep_relay_log_synced
             tasks["checking for errant transactions"] = self.reconciler.errant.run
             tasks["examining errant transactions"] = self.reconciler.harmless.run

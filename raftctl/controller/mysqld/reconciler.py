@@ -36,6 +36,7 @@ from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, CertificateWatch
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
+from raftctl.controller.vip.keeper import VipKeeper
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.clone import CloneProgress
 from raftctl.mysql.errors import LockWaitTimeout
@@ -108,6 +109,16 @@ class MysqldReconciler:
             context, lease, is_current=lambda: self.confirmed, is_writable=lambda: self.may_be_writable
         )
 
+        self.vip: VipKeeper = VipKeeper(
+            context,
+            lease,
+            is_current=lambda: self.confirmed,
+            is_open=lambda: self.is_open_primary,
+            mysql=lambda: self._memory.report.mysql,
+            failsafe_seconds=self.failsafe.left,
+            on_change=on_change,
+        )
+
         self._acting = ThreadPoolExecutor(1, thread_name_prefix="actions")
         authorities = AuthorityFiles(
             partial(pre_start_protocol.remembered, context.directory), lambda: log.state.certificates
@@ -150,7 +161,8 @@ class MysqldReconciler:
         is_primary = self._log.state.primary == self._context.me
         lease = self._lease.remaining(epoch, self._context.clock()) if is_primary else None
         unanswered = self._observer.unanswered_seconds
-        return msgspec.structs.replace(self._memory.report, seq=seq, lease_seconds=lease, unanswered_seconds=unanswered)
+        report = msgspec.structs.replace(self._memory.report, vip=self.vip.report)
+        return msgspec.structs.replace(report, seq=seq, lease_seconds=lease, unanswered_seconds=unanswered)
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -323,6 +335,7 @@ class MysqldReconciler:
         plan = self._memory.observed(state, probe, known, self._context.clock())
         report = self._memory.report
         self.harmless.poke()
+        self.vip.observed()
         deaf_seconds = state.settings.deaf_seconds
         if news(report, deaf_seconds) != news(before, deaf_seconds) or (not state.primary and report != before):
             self._on_change()
@@ -381,6 +394,8 @@ class MysqldReconciler:
         finally:
             self._running = None
         memory.done(action, state.epoch, clock(), answer)
+        if isinstance(action, do.EnableWrites):
+            self.vip.opened(state.epoch)
         logger.info("done: %s", action)
         if entry := _history_entry(action, answer):
             event, why = entry

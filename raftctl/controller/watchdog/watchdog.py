@@ -28,6 +28,8 @@ from raftctl.controller.failsafe import WHY, Failsafe, look_seconds
 from raftctl.controller.fencing import Fenced, FencingEscalation, belongs_in_history, own_endpoint
 from raftctl.controller.process import clock
 from raftctl.controller.process.log_lines import log_to_stderr
+from raftctl.controller.vip.files import VipFiles
+from raftctl.controller.vip.stand_in import StandIn
 from raftctl.controller.watchdog.password import WatchdogPassword
 from raftctl.controller.watchdog.protocol import (
     DATAGRAM_BYTES_MAX,
@@ -118,6 +120,12 @@ class Watch:
         """Whether only the failsafe keeps mysqld writable."""
         return self._until <= now < self.failsafe_until
 
+    def permitted_until(self) -> float:
+        return max(self._until, self.failsafe_until)
+
+    def heard_at(self) -> float:
+        return self._heard
+
     def fencing_tried(self, now: float) -> None:
         self._next_fencing = now + RETRY_SECONDS
 
@@ -165,8 +173,9 @@ class Watchdog:
         self._was_failsafe = False
         self._socket = _bind(self.files.watchdog_socket)
 
-    def run(self) -> None:
+    def run(self, vip: StandIn) -> None:
         """Watch mysqld and its controller. Never returns."""
+        vip.start(self._watch)
         known = f"a lease lasts {self._watch.ttl:g} s" if self._watch.ttl else "there is no cluster yet"
         logger.info("watching mysqld of %s; %s", self.node, known)
         before = clock.now()
@@ -357,7 +366,7 @@ def main(settings: WatchdogSettings) -> None:
     failsafe = Failsafe(endpoint, files.failsafe)
     Watchdog(
         node=settings.node, files=files, escalation=escalation, failsafe=failsafe, services=services, password=password
-    ).run()
+    ).run(StandIn(endpoint, VipFiles(settings.directory)))
 
 
 if __name__ == "__main__":
