@@ -11,7 +11,7 @@ import click
 import typer
 
 from raftctl.cli.main import app
-from raftctl.cluster.facts import Outlook
+from raftctl.cluster.facts import Outlook, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
 from raftctl.cluster.state import Engine
@@ -200,6 +200,7 @@ def metrics_page() -> str:
         replicas=2,
         group=GroupView(""),
         outlook=Outlook(),
+        vip=VipReport("192.0.2.50/24"),
     )
     rows = []
     for line in metrics.render(sample).decode().splitlines():

@@ -118,6 +118,19 @@ def give_back(
     restore(config, is_primary=primary)
 
 
+@app.command("leave-vip", hidden=True)
+def leave_vip(
+    config: Config, take: Annotated[bool, typer.Option("--take", help="Add it if this host lacks it.")] = False
+) -> None:
+    """Let the virtual IP stay on this host after the controller has stopped, and print it."""
+    from raftctl.controller.vip.files import VipFiles
+    from raftctl.controller.vip.holder import leave_for_good
+    from raftctl.member_files.config import load
+
+    if vip := leave_for_good(VipFiles(load(config).directory), take=take):
+        typer.echo(vip.address)
+
+
 @app.command("pre-stop")
 def pre_stop(
     config: Config,

@@ -87,6 +87,7 @@ def _host(host: InventoryHost, warnings: list[str]) -> dict[str, Any]:
         "mysql_port": host.mysql_port if host.has_mysql and "mysql_port" not in host.unnamed else None,
         "raft_port": host.raft_port,
         "api_port": host.api_port,
+        "vip_interface": host.vip_interface or None,
     }
 
 

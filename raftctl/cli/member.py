@@ -139,7 +139,7 @@ def _set_up(request: _Request, force_rebuild: str, *, dry_run: bool, yes: bool) 
         request.plan()  # raises if the cluster refuses the member, so that the host is not checked for nothing
     try:
         newcomer = _look(request, force_rebuild)
-        changes = newcomer.plan_server(request.observations())
+        changes = newcomer.plan_server(request.observations(), request.state())
     except PreflightError as error:
         show_findings(error.findings)
         raise

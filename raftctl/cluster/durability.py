@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
+from raftctl.cluster import vip
 from raftctl.cluster.state import ClusterState, Engine, Settings
 from raftctl.errors import UsageError
 
@@ -58,6 +59,8 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
     if settings.durability_policy not in ("strict", "available"):
         return False
     if settings.acknowledge_from != "disk" and (settings.acknowledge_from, engine) != ("memory", Engine.SEMI_SYNC):
+        return False
+    if not vip.is_valid(settings.vip_address, settings.vip_interface):
         return False
     times = (settings.failover_cooldown, settings.heartbeat_interval, settings.election_timeout)
     if not all(map(math.isfinite, times)) or settings.failover_cooldown < 0:

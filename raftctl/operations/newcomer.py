@@ -14,6 +14,7 @@ from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.server_checks import check_server, server_of
+from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
@@ -29,7 +30,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.reach import located, reach
-from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.errors import ServerGone
@@ -73,7 +74,7 @@ class Newcomer:
             raise PreflightError(self.findings)
         self._server: ServerPlan | None = None
 
-    def plan_server(self, others: Mapping[str, MySQLObservation]) -> list[str]:
+    def plan_server(self, others: Mapping[str, MySQLObservation], state: ClusterState) -> list[str]:
         """Plan the changes to its mysqld, and return them as text. `others`: the members. Raises PreflightError."""
         name = self.host.name
         taken = [str(seen.server_id) for member, seen in others.items() if member != name]
@@ -81,13 +82,15 @@ class Newcomer:
         if is_unknown and self.found.state is not None:  # a silent member may have the same
             taken.append(self.found.state.variables["server_id"])
         plans, findings = plan_servers(
-            self._cluster,
+            msgspec.structs.replace(self._cluster, settings=state.settings),
             {name: self.found},
             cluster_id=self._credentials.secrets.cluster_id,
             primary="",
             is_formed=False,
             taken_ids=taken,
         )
+        members = self._cluster.with_ports(mysql_ports(state.members))
+        findings += check_vip(members, state.settings, Situation(newcomer=name, rebound=rebound(plans)))
         if failures(findings):
             raise PreflightError(findings)
         self.findings += findings
