@@ -100,8 +100,8 @@ class ContainerHosts:
                 # CLONE renames directories, which overlayfs refuses for those of the image
                 *("--volume", layout.datadir, *layout.mounts, "--cpu-shares", CPU_SHARES),
                 *("--memory", "3g"),  # with its data, which `.ci/run` keeps in memory
-                # as on a host of its own: for the priority of the units, and for memory that is locked
-                *("--cap-add", "SYS_NICE", "--cap-add", "IPC_LOCK", own_image),
+                # as on a host of its own: for the priority of the units, for memory that is locked, and for a VIP
+                *("--cap-add", "SYS_NICE", "--cap-add", "IPC_LOCK", "--cap-add", "NET_ADMIN", own_image),
             )
         public = (self.directory / "key.pub").read_bytes()
         for name in names:

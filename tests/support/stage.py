@@ -285,12 +285,13 @@ def start_stage(
     image: str = "",
     disks: bool = False,
     mysql_options: tuple[OptionFile, ...] = (),
+    vip: bool = False,
 ) -> Iterator[Stage]:
     """Start a new healthy cluster, and remove it at the end.
 
     Skips the test if it cannot have network namespaces. With `image`, the hosts are containers based on it. With
     `disks`, each member has its own disk, as `cut_power` needs; raises HostError if that is impossible."""
-    shape = Shape(nodes, witnesses, namespaces, parse_settings(settings), image, mysql_options)
+    shape = Shape(nodes, witnesses, namespaces, parse_settings(settings), image, mysql_options, vip=vip)
     with _started(shape, disks=disks) as (sandbox, own):
         yield _stage(sandbox, own)
 
