@@ -43,9 +43,10 @@ def test_the_address_is_adopted_and_outlasts_a_failed_bootstrap(distribution, mo
             raise error
 
         with hand_made.Shop(address, 3306).writing() as shop:
-            with monkeypatch.context() as patch, pytest.raises(RaftctlError, match="writes do not resume"):
+            with monkeypatch.context() as patch:
                 patch.setattr(Adoption, "require_writes", fail_late)
-                bootstrap(cluster)
+                with pytest.raises(RaftctlError, match="writes do not resume"):
+                    bootstrap(cluster)
             assert on_the_primary()["valid_life_time"] == FOREVER
             shop.wait_for_writes()
             assert bootstrap(cluster).primary == "db2"

@@ -157,7 +157,7 @@ def test_it_moves_to_a_named_interface(lan):
 
 
 def test_obstacles_are_named_and_raise_nothing(lan):
-    with socket.create_server((OWN[4], 3306)), socket.create_server(("0.0.0.0", 3307)):  # noqa: S104
+    with socket.create_server((OWN[4], 3306)), socket.create_server(("0.0.0.0", 3307)):
         assert [list(obstacles(V4, port)) for port in (3306, 3307, 3308)] == [["listening"], [], []]
         assert list(obstacles(V6, 3307)) == ["listening"]
     for vip in (Vip(parse_address("198.51.100.50/24")), V4._replace(interface="eth7")):
