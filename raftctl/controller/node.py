@@ -437,10 +437,6 @@ class Node:
             may_be_writable=mysqld.may_be_writable,
         )
 
-    def _mysqld_changed(self) -> None:
-        self._reporter.report_now()
-        self.role_hooks.look()
-
     async def _fence_lost(self, epoch: int) -> tuple[str, bool]:
         return await self._outside_fence.serve(epoch)
 
@@ -493,6 +489,7 @@ class Node:
 
     def _mysqld_changed(self) -> None:
         self._reporter.report_now()
+        self.role_hooks.look()
         for listener in self.mysqld_listeners:
             listener()
 
