@@ -47,9 +47,18 @@ local function drop_outdated_claims(cluster)
   end
 end
 
--- Within an epoch, the newer claim counts: a MySQL group elects its primary before the epoch changes.
-local function beats(claim, other)
-  return is_later(claim, other) or (not is_later(other, claim) and claim.since > other.since)
+local function is_elected(member)
+  return member.answers and member.role.primary == "yes" and member.role.elected == member.name
+end
+
+-- A MySQL group elects its primary before the epoch changes, so within an epoch the newer claim counts. But not against
+-- a primary that answers and that the log names: a mysqld that was frozen does not know at once that it was expelled.
+local function beats(member, other)
+  if is_later(member.claim, other.claim) or is_later(other.claim, member.claim) then
+    return is_later(member.claim, other.claim)
+  end
+  if is_elected(member) ~= is_elected(other) then return is_elected(member) end
+  return member.claim.since > other.claim.since
 end
 
 local function choose_primary(cluster)
@@ -57,7 +66,7 @@ local function choose_primary(cluster)
   local primary
   for _, member in ipairs(cluster.members) do
     local claim = member.claim
-    if claim and not claim.is_beaten and (not primary or beats(claim, primary.claim)) then primary = member end
+    if claim and not claim.is_beaten and (not primary or beats(member, primary)) then primary = member end
   end
   for _, member in ipairs(cluster.members) do
     if member.claim and member ~= primary then member.claim.is_beaten = true end -- until its controller repeats it
@@ -174,6 +183,7 @@ local function ask_old_release(cluster, member)
     if status ~= 200 and not body:match("^not ") then return nil, status end
     role[question] = status == 200 and "yes" or "no"
   end
+  role.elected = role.primary == "yes" and member.name or ""
   return role
 end
 

@@ -146,6 +146,8 @@ def test_a_frozen_primary_is_left_and_its_late_claim_is_ignored(scene: Scene) ->
     assert heard(waiting) == new.name
     old.runs.set()
     scene.let_ask(old)
+    old.say(epoch=2, elected=new.name)  # in a group, its controller catches up before its mysqld does
+    scene.let_ask(old)
     assert works(waiting)
     assert heard(scene.dial()) == new.name
 
@@ -154,7 +156,7 @@ def test_a_group_elects_in_the_same_epoch_while_the_old_controller_is_dead(scene
     old, new, _ = scene.members
     client = scene.client_of(old)
     scene.kill_controller(old)
-    scene.promote(new, 1)
+    new.say(primary="yes", replica="no")
     assert heard(client) == ""
     client = scene.client_of(new)
     new.say(primary="no")
