@@ -12,6 +12,8 @@ from tests.support.container_hosts import container_hosts
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
 MAIN = "/etc/haproxy/haproxy.cfg"
+DROP_INS = "/etc/systemd/system/haproxy.service.d"
+NO_MOUNTS = b"[Service]\nBindReadOnlyPaths=\n"  # the container may not mount
 OWN = b"\nfrontend shop\n    bind 127.0.0.1:8080\n    http-request return status 200\n"
 OF_RELEASE_1_0 = b"""# Ansible managed
 defaults
@@ -37,6 +39,7 @@ def test_it_keeps_the_hosts_own_configuration_and_replaces_its_earlier_one(tmp_p
             workers = f"$(cat /proc/{hosts.main_pid('db1', 'haproxy')}/task/*/children)"
             return set(hosts.sh("db1", f"for pid in {workers}; do stat -c %U /proc/$pid; done").split())
 
+        hosts.sh("db1", f"mkdir {DROP_INS} && cat > {DROP_INS}/container.conf", data=NO_MOUNTS)
         hosts.sh("db1", INSTALL, timeout=300)
         hosts.sh("db1", f"cat >> {MAIN} && systemctl restart haproxy", data=OWN)
         own = hosts.sh("db1", f"cat {MAIN}")
