@@ -78,7 +78,7 @@
         leave_vip: [/opt/raftctl/raftctl, controller, leave-vip, --config, "{{ raftctl_directory }}/controller.yaml"]
       register: left_vip
       failed_when: left_vip is failed and left_vip.rc | default(0) != 2  # 2: an earlier run has deleted raftctl
-      when: is_primary or read_only[inventory_hostname] == '0'
+      when: named != 'none' and (is_primary or read_only[inventory_hostname] == '0')
 
     # A witness has no watchdog, and systemctl does nothing at all if one of the units does not exist.
     - name: Stop both units together, because each restarts the other

@@ -73,7 +73,8 @@ def _in_group(state: ClusterState, me: str, known: Standing) -> Claim:
     if known.confirmed and known.is_open:
         # An expelled primary takes itself for the primary for some seconds, after a freeze or a network partition.
         return Claim(GROUP_SECONDS, is_open=True, is_sure=known.was_other, announces=True)
-    if mysql is None or (mysql.state is MySQLState.UNKNOWN and known.has_leader and state.primary == me):
+    is_unread = mysql is not None and mysql.state in (MySQLState.UNKNOWN, MySQLState.UNRESPONSIVE)  # it may serve
+    if mysql is None or (is_unread and known.has_leader and state.primary == me):
         return Claim(GROUP_SECONDS)
     seen = mysql.observation if mysql.state in UP_STATES else None
     if known.confirmed or seen is None or seen.group is None:

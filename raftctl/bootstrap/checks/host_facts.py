@@ -130,6 +130,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
         found.mysql = msgspec.structs.replace(found.mysql, plugin_files=_plugin_files(machine, found.mysql))
     bound = found.mysql.variables.get("bind_address", "*") if found.mysql is not None else "*"
     try:
+        found.hooks = inspect_hooks(machine, cluster.hooks, has_mysql=host.has_mysql)
         if found.mysql_error and found.platform is not None:
             found.mysql_bound = bound_address(machine.read_file(found.platform.option_file) or b"")
         if found.platform is not None and is_loopback_only(bound):
@@ -137,7 +138,6 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
             found.addresses = own_addresses(machine, host.address, others)
         datadir = [found.mysql.variables["datadir"]] if found.mysql is not None else []
         found.measures = measure(machine, [host.directory, *datadir])
-        found.hooks = inspect_hooks(machine, cluster.hooks, has_mysql=host.has_mysql)
     except HostError as error:
         found.measures_error = _plain(error, host)
     return found

@@ -78,7 +78,10 @@ def judge(
     seen = {name: found for name, found in surveys.items() if isinstance(found, Survey)}
     for name, found in surveys.items():
         if isinstance(found, str):
-            yield warning(name, CHECK, f"cannot check the VIP here: {found}", "see `raftctl status` afterwards")
+            if name == known.primary and not known.is_in_use:  # it would take the address unchecked
+                yield failure(name, CHECK, f"cannot check the VIP here: {found}", "repair SSH to this host")
+            else:
+                yield warning(name, CHECK, f"cannot check the VIP here: {found}", "see `raftctl status` afterwards")
             continue
         findings = list(_host(cluster.host(name), address, found, known))
         yield from findings
@@ -92,7 +95,7 @@ def judge(
     members = {hardware for found in seen.values() for hardware in found.hardware}
     if others := sorted({answer for found in seen.values() for answer in found.answers} - members):
         what = f"another machine answers for {address}, from the hardware address {', '.join(others)}"
-        report = failure if len(seen) == len(surveys) else warning  # else it may be the member that was not asked
+        report = warning if known.is_in_use and len(seen) < len(surveys) else failure  # a member was not asked
         yield report(cluster.name, CHECK, what, "remove the address there, or choose a free one")
 
 

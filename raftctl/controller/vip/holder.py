@@ -140,6 +140,8 @@ def leave_for_good(files: VipFiles, *, take: bool) -> Vip | None:
 
     Call this before the controller stops. `take`: add the address if the host lacks it, but has its interface."""
     if (note := files.note()) is None:
+        with contextlib.suppress(OSError):  # the controller may be about to adopt an address
+            files.hand_over()
         return None
     vip = note.vip
     try:

@@ -126,6 +126,12 @@ def test_a_group_primary_that_may_have_been_expelled_asks_first(was_other, expec
     assert step(facts.state, None, mysql=facts.report.mysql, is_open=True, was_other=was_other) is expected
 
 
+def test_a_group_primary_that_does_not_answer_keeps_it_until_it_is_replaced():
+    state = healthy_group()["db1"].state
+    assert step(state, OURS, closed=60.0, mysql=HUNG) is Step.RENEW
+    assert step(replace(state, primary="db2"), OURS, closed=60.0, mysql=HUNG) is Step.RELEASE
+
+
 @pytest.mark.parametrize(
     ("primaries", "was_holder", "keeps"),
     [(("db1",), False, True), (("db1", "db2"), True, True), (("db1", "db2"), False, False), (("db2",), True, False)],
