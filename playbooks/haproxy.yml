@@ -20,10 +20,27 @@
     haproxy_interval: "{{ [500, 20 * (query('inventory_hostnames', haproxy_hosts | default('haproxy')) | length)] | max }}ms"
     haproxy_authority: "{{ generated.authority.source }}"
   tasks:
+    - name: Install the package
+      ansible.builtin.package:
+        name: "{{ haproxy_package }}"
+        state: present
+      timeout: "{{ package_seconds }}"
+      when: haproxy_package | length > 0
+
+    - name: Ask HAProxy what it can do
+      ansible.builtin.command:
+        argv: [haproxy, -vv]
+      register: about
+      changed_when: false
+      failed_when: false  # with --check, it may not be installed yet
+      check_mode: false
+
     - name: Generate the configuration
       ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['-i', item, 'generate', 'haproxy', '-o', 'json'] + flags }}"
+        argv: "{{ raftctl_command + raftctl_cluster + ['-i', item, 'generate', 'haproxy', '-o', 'json'] + flags + fallback }}"
       vars:
+        is_recent: "{{ about.stdout | default('') is search('(?s)^HAProxy version (2[.][6-9]|[3-9]).*[+]LUA') }}"
+        fallback: "{{ [] if is_recent | bool else ['--health-checks'] }}"
         flags:
           - "--bind={{ haproxy_bind }}"
           - "--primary-port={{ haproxy_primary_port }}"
@@ -48,13 +65,6 @@
       ansible.builtin.set_fact:
         generated: "{{ (generating.results | selectattr('rc', 'eq', 0) | first).stdout | from_json }}"
         main_file: "{{ haproxy_directory }}/haproxy.cfg"
-
-    - name: Install the package
-      ansible.builtin.package:
-        name: "{{ haproxy_package }}"
-        state: present
-      timeout: "{{ package_seconds }}"
-      when: haproxy_package | length > 0
 
     # SELinux lets HAProxy use only the ports of web servers: it could neither listen on its ports nor reach MySQL.
     - name: Ask SELinux whether HAProxy may use any port

@@ -27,6 +27,7 @@ def _lag(text: str) -> float:
 _BIND_HELP = "Where HAProxy listens; '*' is every IPv4 address."
 _LAG_HELP = "Replicas with more lag get no reads [default: 10s]."
 _INTERVAL_HELP = "How often to ask each controller while nothing changes [default: 500ms]."
+_CHECKS_HELP = "For HAProxy 2.2 to 2.4, or without Lua: poll with health checks. A change then takes a second longer."
 _DIRECTORY_HELP = "For a service or another machine: where you will copy the two files that the configuration needs."
 
 
@@ -43,6 +44,7 @@ def haproxy(
         float | None, typer.Option("--interval", metavar="DURATION", parser=seconds, help=_INTERVAL_HELP)
     ] = None,
     directory: Annotated[Path | None, typer.Option("--directory", metavar="DIR", help=_DIRECTORY_HELP)] = None,
+    health_checks: Annotated[bool, typer.Option("--health-checks", help=_CHECKS_HELP)] = False,
 ) -> None:
     """Print a configuration for HAProxy.
 
@@ -53,7 +55,7 @@ def haproxy(
     """
     from raftctl.client.known_servers import with_known_ports
     from raftctl.client.lookup import OwnCluster, known_cluster
-    from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration
+    from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration, with_health_checks
 
     cluster = known_cluster(options)
     own_authority = Path(cluster.api.ca) if isinstance(cluster, OwnCluster) else cluster.credentials / "ca.crt"
@@ -74,7 +76,7 @@ def haproxy(
         authority=authority,
         script=script,
     )
-    text = configuration(with_known_ports(cluster), proxy)
+    text = (with_health_checks if health_checks else configuration)(with_known_ports(cluster), proxy)
     files = {"authority": (own_authority, authority), "script": (SCRIPT, script)}
     if options.output is not Output.TABLE:
         named = {what: {"source": str(source), "path": str(path)} for what, (source, path) in files.items()}
@@ -82,5 +84,5 @@ def haproxy(
         return
     typer.echo(text, nl=False)
     for source, path in files.values():
-        if source != path:
+        if source != path and not (health_checks and source == SCRIPT):
             typer.echo(f"note: copy {source} to {path}", err=True)

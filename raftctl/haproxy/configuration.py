@@ -45,13 +45,8 @@ class Proxy:
 
 def configuration(cluster: ClusterInventory, proxy: Proxy) -> str:
     """Return a configuration that runs alone, or after others in one HAProxy. Raises UsageError."""
-    if proxy.primary_port == proxy.replicas_port:
-        raise UsageError(
-            f"the primary and the replicas cannot share port {proxy.primary_port}",
-            hint="give --primary-port and --replicas-port different values",
-        )
     name, hosts = cluster.name, [host for host in cluster.hosts if host.has_mysql]
-    primary, replicas = (_bind(proxy.bind, port) for port in (proxy.primary_port, proxy.replicas_port))
+    primary, replicas = _binds(proxy)
     inner = _inner_address(proxy)
     servers = "\n".join(f"    server {host.name} {join_address(host.address, host.mysql_port)}" for host in hosts)
     controllers = "\n".join(f"    server {host.name} {host.member.api}" for host in hosts)
@@ -106,6 +101,58 @@ listen {name}-controllers
     default-server ssl verify required ca-file {_quoted(proxy.authority)}
 {controllers}
 """
+
+
+def with_health_checks(cluster: ClusterInventory, proxy: Proxy) -> str:
+    """Return a configuration that needs no script, for HAProxy 2.2 and newer. Raises UsageError."""
+    name, (primary, replicas) = cluster.name, _binds(proxy)
+    servers = "\n".join(
+        f"    server {host.name} {join_address(host.address, host.mysql_port)} check port {host.api_port}"
+        for host in cluster.hosts
+        if host.has_mysql
+    )
+    checks = f"inter {_milliseconds(proxy.interval_seconds)} fall 2 rise 1 on-marked-down shutdown-sessions"
+    return f"""\
+# HAProxy for the MySQL cluster {name}, written by `raftctl generate haproxy --health-checks`.
+# Write it again when members are added or removed.
+
+global
+    # After a reload, the old process keeps its connections, but no longer notices that a server is down.
+    hard-stop-after 10m
+
+defaults raftctl-{name}
+    mode tcp
+    log global
+    retries 0
+    timeout connect 3s
+    timeout client 8h
+    timeout server 8h
+    timeout check 2s
+    option httpchk
+    http-check expect status 200
+    default-server init-addr libc,none check-ssl verify required ca-file {_quoted(proxy.authority)} {checks}
+
+listen {name}-primary
+    bind {primary}
+    http-check send meth GET uri /primary
+{servers}
+
+listen {name}-replicas
+    bind {replicas}
+    balance leastconn
+    use_backend {name}-primary if {{ nbsrv({name}-replicas) eq 0 }}
+    http-check send meth GET uri /replica?lag={_milliseconds(proxy.lag_seconds_max)}
+{servers}
+"""
+
+
+def _binds(proxy: Proxy) -> tuple[str, str]:
+    if proxy.primary_port == proxy.replicas_port:
+        raise UsageError(
+            f"the primary and the replicas cannot share port {proxy.primary_port}",
+            hint="give --primary-port and --replicas-port different values",
+        )
+    return _bind(proxy.bind, proxy.primary_port), _bind(proxy.bind, proxy.replicas_port)
 
 
 def _bind(written: str, port: int) -> str:

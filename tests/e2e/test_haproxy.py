@@ -144,3 +144,14 @@ def test_a_frozen_host(proxied: Proxied) -> None:
         stage.sandbox.thaw(old, Target.HOST)
         assert stage.healthy_primary() == new
         assert all(proxied.writes(client) for client in clients)
+
+
+def test_health_checks_serve_a_haproxy_without_the_script(proxied: Proxied) -> None:
+    stage = proxied.stage
+    with start_haproxy(stage.sandbox.inventory, "--health-checks", version=VERSIONS[0]) as proxy:
+        assert "lua" not in proxy.configuration.read_text()
+        with Proxied(stage, [proxy]).clients_of(stage.healthy_primary()) as (client,):
+            stage.switch_over()
+            wait_until(client.has_hung_up, what="the old connection ends", timeout=SECONDS)
+        with Proxied(stage, [proxy]).clients_of(stage.healthy_primary()) as (client,):
+            assert proxied.writes(client)
