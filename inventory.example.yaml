@@ -28,8 +28,8 @@ all:
           #   consistency: BEFORE_ON_PRIMARY_FAILOVER   # EVENTUAL | BEFORE | AFTER | BEFORE_AND_AFTER
 
           # vip:                               # a virtual IP that moves with the primary: docs/vip.md
-          #   address: 192.0.2.50/24           # example; or IPv6
-          #   interface: eth0                  # example; default: the one in that subnet
+            # address: 192.0.2.50/24           # example; or IPv6
+            # interface: eth0                  # example; default: the one in that subnet
 
           raft:
             election_timeout: 1s               # a host that falls silent is replaced after about one of these

@@ -8,6 +8,7 @@ import math
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from raftctl.cluster.facts import VipReport
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.controller.api.metrics import Sample, render
 
@@ -55,6 +56,13 @@ def samples(sample: Sample) -> dict[str, float]:
 )
 def test_every_member_has_every_metric(sample: Sample) -> None:
     assert set(samples(sample)) >= NAMES
+
+
+def test_the_vip_has_metrics_only_if_there_is_one() -> None:
+    found = samples(dataclasses.replace(REPLICA, vip=VipReport("192.0.2.50/24", problem="no interface")))
+    assert (found["raftctl_vip_held"], found["raftctl_vip_ready"]) == (0, 0)
+    assert samples(dataclasses.replace(REPLICA, vip=VipReport("192.0.2.50/24", True)))["raftctl_vip_held"] == 1
+    assert "raftctl_vip_held" not in samples(REPLICA)
 
 
 def test_values() -> None:
