@@ -13,12 +13,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from raftctl import __version__
 from raftctl.sandbox.distribution import find_or_fetch
 from tests.bench import machine, names, page, parts, results
 from tests.bench.choices import DISKS, WORKLOADS, Choices
 from tests.bench.results import Results, Run
+from tests.support.haproxy import haproxy_command
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -30,6 +32,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--rounds", type=_count, help=f"default: {default.rounds}. With 0, show the results of --json")
     add("--faults", type=_positive, help=f"of each kind, in a round; default: {default.faults}")
     add("--idle-seconds", type=_positive, help=f"to watch an idle cluster; default: {default.idle_seconds}")
+    add("--dead-seconds", type=_positive, help=f"without controllers, in `address`; default: {default.dead_seconds}")
     add("--json", type=Path, default=Path("build/bench.json"), help="the measured parts replace those in this file")
     add("--add", action="store_true", help="add the samples to those in --json instead")
     add("--docs", action="store_true", help="also replace these parts in docs/performance.*")
@@ -82,6 +85,7 @@ def method(part: str, choices: Choices) -> str:
     """Return the command that measures a part like this. The tables show the systems and the loads."""
     words = ["make", "bench", f"PART={part}", f"ROUNDS={choices.rounds}"]
     lengths = ("seconds",) if part == parts.THROUGHPUT else ("faults", "idle_seconds")
+    lengths += ("dead_seconds",) if part == parts.ADDRESS else ()
     changed = [name for name in lengths if getattr(choices, name) != getattr(Choices(), name)]
     more = " ".join(f"--{name.replace('_', '-')} {getattr(choices, name)}" for name in changed)
     return f"`{' '.join(words)}{f' ARGS={shlex.quote(more)}' if more else ''}`"
@@ -106,6 +110,11 @@ def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
         raise SystemExit("the clusters need network namespaces: run this as root")
     if parts.THROUGHPUT in chosen and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
         raise SystemExit(f"the part throughput needs {' and '.join(missing)}: install the packages sysbench and gcc")
+    if parts.ADDRESS in chosen:
+        try:
+            haproxy_command()
+        except (pytest.skip.Exception, pytest.fail.Exception):
+            raise SystemExit("the part address needs HAProxy with Lua: install the package haproxy") from None
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

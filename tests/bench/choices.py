@@ -17,6 +17,7 @@ class Choices:
     rounds: int = 5
     faults: int = 5
     idle_seconds: int = 30
+    dead_seconds: int = 60
     seconds: int = 5
     workloads: Sequence[str] = WORKLOADS
     clients: Sequence[int] = (1, 16, 64)

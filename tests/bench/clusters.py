@@ -11,7 +11,7 @@ from typing import Final
 from raftctl.cli.changes import parse_settings
 from raftctl.hosts.services import Unit
 from raftctl.mysql.client import Endpoint, connect
-from raftctl.sandbox.base import AnySandbox
+from raftctl.sandbox.base import AnySandbox, Target
 from raftctl.sandbox.layout import Shape
 from tests.bench import names
 from tests.bench.aged import AGES, Age, Crowd, start_aged
@@ -66,6 +66,13 @@ class System:
     def pids(self, unit: Unit) -> list[int]:
         return [self.sandbox.host(name).services.main_pid(unit, timeout=5.0) for name in self.names]
 
+    def kill_mysqld(self, name: str) -> None:
+        """It stays down: its restart would take processor time from the failover, unlike on a host of its own."""
+        self.sandbox.kill(name, Target.MYSQLD, restart=False)
+
+    def start_mysqld(self, name: str) -> None:
+        self.sandbox.start(name, Target.MYSQLD)
+
     def switch_over(self, target: str) -> None:
         if self.stage is None:
             self.running.switch_over(target)
@@ -74,13 +81,11 @@ class System:
         assert done.returncode == 0, done.stderr
 
     @contextlib.contextmanager
-    def writing(self) -> Iterator[dict[str, list[float]]]:
+    def writing(self, *, patience: float = PATIENCE_SECONDS) -> Iterator[dict[str, list[float]]]:
         """Write to all members. Yields the times of the acknowledged writes by member; the lists grow."""
         with contextlib.ExitStack() as stack:
             clients = {
-                name: stack.enter_context(
-                    SideClient(self.endpoint(name), DATABASE, time.monotonic, patience=PATIENCE_SECONDS)
-                )
+                name: stack.enter_context(SideClient(self.endpoint(name), DATABASE, time.monotonic, patience=patience))
                 for name in self.names
             }
             stack.callback(lambda: [client.leave() for client in clients.values()])
@@ -90,9 +95,11 @@ class System:
 
 
 @contextlib.contextmanager
-def managed(*settings: str, nodes: int = 3, options: Mapping[str, str] | None = None) -> Iterator[System]:
+def managed(
+    *settings: str, nodes: int = 3, options: Mapping[str, str] | None = None, vip: bool = False
+) -> Iterator[System]:
     """`settings`: raftctl's. `options`: mysqld's."""
-    with planned(Shape(nodes, 0, True, parse_settings((REPEATED, *settings))), options) as sandbox:
+    with planned(Shape(nodes, 0, True, parse_settings((REPEATED, *settings)), vip=vip), options) as sandbox:
         yield System(stage_of(sandbox))
 
 
@@ -115,6 +122,7 @@ START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]]
     names.FIVE: partial(managed, nodes=5),
     names.NINE: partial(managed, nodes=9),
     names.HASTY: partial(managed, "raft.election_timeout=200ms"),
+    names.WITH_VIP: partial(managed, vip=True),
     names.MEDIUM: partial(_aged, AGES["medium"]),
     names.LARGE: partial(_aged, AGES["large"]),
     names.PLAIN: partial(_unmanaged, Plain),

@@ -7,6 +7,7 @@ FROM_DISK: Final = "raftctl, disk"
 FIVE: Final = "raftctl, 5 members"
 NINE: Final = "raftctl, 9 members"
 HASTY: Final = "raftctl, 200 ms"
+WITH_VIP: Final = "raftctl, VIP"
 MEDIUM: Final = "raftctl, medium"
 LARGE: Final = "raftctl, large"
 ENGINE_GROUP: Final = "raftctl, engine group"
@@ -18,6 +19,11 @@ SCRIPT_FROM_DISK: Final = "bare SQL, disk"
 SCRIPT_OF_NINE: Final = "bare SQL, 9 members"
 
 ALL: Final = (
-    *(RAFTCTL, FROM_DISK, FIVE, NINE, HASTY, MEDIUM, LARGE, ENGINE_GROUP),
+    *(RAFTCTL, FROM_DISK, FIVE, NINE, HASTY, WITH_VIP, MEDIUM, LARGE, ENGINE_GROUP),
     *(GROUP, GROUP_TUNED, PLAIN, SCRIPT, SCRIPT_FROM_DISK, SCRIPT_OF_NINE),
 )
+
+# How the clients of the part `address` reach the primary.
+DIRECT: Final = "direct"
+VIP: Final = "vip"
+HAPROXY: Final = "haproxy"

@@ -57,8 +57,7 @@ def _faults(system: System, count: int, fault: Callable[[str], object], end: Cal
 def killed(system: System, choices: Choices) -> Samples:
     if isinstance(system.running, Script):
         system.running.fail_over_when_it_dies()
-    kill = partial(system.sandbox.kill, target=Target.MYSQLD)
-    return {"killed": _faults(system, choices.faults, kill, lambda _: None)}
+    return {"killed": _faults(system, choices.faults, system.kill_mysqld, system.start_mysqld)}
 
 
 def frozen(system: System, choices: Choices) -> Samples:

@@ -51,6 +51,8 @@ BLOCKS: Final = {
     "group-commits": _columns(
         "group-commits", corner="commits per second", commits_1="1 client", commits_8="8", commits_64="64"
     ),
+    "address": Block(("address",), tables.address),
+    "address-errors": Block(("address",), tables.address_errors, has_source=False),
     "faults": _columns(*_FAULT_PARTS, corner="no writes for (s)", **_FAULTS),
     "switchover": _columns("switchover", switchover="no writes for (s)"),
     "modes": Block(("modes",), tables.modes),
@@ -84,9 +86,6 @@ BLOCKS: Final = {
     # `make bench` does not measure these. Each has its method in the file of samples.
     "compression": _columns(
         "compression", corner="transactions per second, slow disk", tps_1="1 client", tps_64="64 clients"
-    ),
-    "haproxy": _columns(
-        "haproxy", corner="no writes for (s)", direct="a client that tries every member", haproxy="through HAProxy"
     ),
     "switchover-steps": _columns("steps", corner="planned switchover, 3 members", switchover="ms"),
     "failover-steps": _columns("steps", corner="mysqld of the primary killed, 9 members", killed="ms"),

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.bench import footprint, group_commits, names, outages, throughput
+from tests.bench import address, footprint, group_commits, names, outages, throughput
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
 from tests.bench.results import Results, Samples
@@ -20,14 +20,18 @@ Measured = tuple[str, str, Samples]  # with its part and its system
 
 
 class Part(NamedTuple):
-    """The `steps` run one after the other on a cluster. `is_harmless`: the next part can use that cluster."""
+    """The `steps` run one after the other on a cluster. `is_harmless`: the next part can use that cluster.
+
+    The steps in `once` follow in the first round only."""
 
     systems: tuple[str, ...]
     steps: tuple[Step, ...] = ()
     is_harmless: bool = False
+    once: tuple[Step, ...] = ()
 
 
 THROUGHPUT: Final = "throughput"  # it has no steps: its clusters exist side by side
+ADDRESS: Final = "address"
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 _GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
 _SILENT: Final = (*_ENGINES, *_GROUPS, names.FIVE, names.HASTY)
@@ -45,6 +49,11 @@ PARTS: Final = {
     "frozen": Part(_SILENT, (outages.frozen,)),
     "host-lost": Part(_SILENT, (outages.host_lost,)),
     "isolated": Part(_SILENT, (outages.isolated,)),
+    ADDRESS: Part(
+        (names.WITH_VIP,),
+        (address.switchover, address.killed, address.host_lost, address.host_lost_impatient, address.isolated),
+        once=(address.without_controllers, address.hangs),
+    ),
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),
@@ -76,14 +85,14 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         chosen = list(dict.fromkeys(name for part in life for name in PARTS[part].systems if name in systems))
         for name in in_turn(chosen, number):
             parts = [part for part in life if name in PARTS[part].systems]
-            yield from guarded(parts, _on_new_clusters(name, parts, choices))
+            yield from guarded(parts, _on_new_clusters(name, parts, choices, is_first=not number))
 
 
-def _on_new_clusters(name: str, parts: Sequence[str], choices: Choices) -> Iterator[Measured]:
+def _on_new_clusters(name: str, parts: Sequence[str], choices: Choices, *, is_first: bool) -> Iterator[Measured]:
     # The script survives only one fault. It is the yardstick, so it needs as many samples as raftctl.
     is_used_up = name in _YARDSTICKS and outages.killed in PARTS[parts[0]].steps
     for _ in range(choices.faults if is_used_up else 1):
         with START[name]() as system:
             for part in parts:
-                for step in PARTS[part].steps:
+                for step in PARTS[part].steps + (PARTS[part].once if is_first else ()):
                     yield part, name, step(system, choices)

@@ -37,6 +37,11 @@ class Run(msgspec.Struct, omit_defaults=True):
         ratios = [mine / its for mine, its in pairs if its]
         return statistics.median(ratios) if ratios else None
 
+    def paired_difference(self, key: str, base: str, system: str) -> float | None:
+        """Return the median of the differences between two keys within a fault, None without samples."""
+        differences = [mine - its for mine, its in zip(self.of(key, system), self.of(base, system), strict=True)]
+        return statistics.median(differences) if differences else None
+
     def ratio(self, key: str, system: str, base: str) -> float | None:
         """Return the ratio of the medians, None if one is missing."""
         above, below = self.of(key, system), self.of(key, base)

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import math
 import statistics
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from tests.bench import names
 from tests.bench.results import Cell, Run, cells
 
 _LOAD: Final = ("workload", "disk", "clients")
+_ONE_ADDRESS: Final = {names.VIP: "at the VIP", names.HAPROXY: "through HAProxy"}
+_CHANGES: Final = {
+    "switchover": "planned switchover",
+    "killed": "mysqld killed",
+    "host_lost": "host frozen",
+    "host_lost_impatient": "host frozen, timeout 0.25 s",
+    "isolated": "host cut off",
+}
 
 
 def markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -77,6 +85,50 @@ def aged(runs: Sequence[Run]) -> str:
         for key, title in titles.items()
     )
     return markdown(["", "new", "medium", "large", "medium / new", "large / new"], rows)
+
+
+def address(runs: Sequence[Run]) -> str:
+    """Return the outages of the three clients, and what one address adds."""
+    (run,) = runs
+
+    def added(fault: str, way: str) -> str:
+        seconds = run.paired_difference(f"{fault} {way}", f"{fault} {names.DIRECT}", names.WITH_VIP)
+        return "" if seconds is None else f"{round(1000 * seconds):+d}"
+
+    rows = (
+        [
+            title,
+            *(spread(run.of(f"{fault} {way}", names.WITH_VIP)) for way in (names.DIRECT, *_ONE_ADDRESS)),
+            *(added(fault, way) for way in _ONE_ADDRESS),
+        ]
+        for fault, title in _CHANGES.items()
+    )
+    head = ["no writes for (s)", "direct", *_ONE_ADDRESS.values(), "VIP - direct (ms)", "HAProxy - direct (ms)"]
+    return markdown(head, rows)
+
+
+def address_errors(runs: Sequence[Run]) -> str:
+    (run,) = runs
+
+    def row(title: str, key: str, shown: Callable[[Sequence[float]], str]) -> list[str]:
+        found = (run.of(f"{key} {way}", names.WITH_VIP) for way in (names.DIRECT, *_ONE_ADDRESS))
+        return [title, *(shown(samples) if samples else "" for samples in found)]
+
+    def total(samples: Sequence[float]) -> str:
+        return f"**{sum(samples):.0f}**"
+
+    def counts(samples: Sequence[float]) -> str:
+        return f"**{statistics.median(samples):g}** ({min(samples):g} to {max(samples):g})"
+
+    dead = f"all controllers killed for {min(run.of('dead_seconds', names.WITH_VIP), default=0):g} s"
+    opened = sum(run.of("opened", names.WITH_VIP))
+    rows = (
+        row("planned switchover: errors of a client", "switchover_errors", counts),
+        row(f"{dead}: longest pause (s)", "dead", lambda samples: spread([max(samples)])),
+        row(f"{dead}: errors", "dead_errors", total),
+        row(f"connections that hang, of {opened:,.0f} opened during kills", "hanging", total),
+    )
+    return markdown(["", "direct", *_ONE_ADDRESS.values()], (cells for cells in rows if any(cells[1:])))
 
 
 def against_plain(runs: Sequence[Run]) -> str:
