@@ -117,11 +117,12 @@ WITNESSES ?= 0
 ENGINE ?= semi-sync
 DBA ?= all
 POWER_CUTS ?= no
+VIP ?= no
 ACKNOWLEDGE_FROM ?=
-chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data
+chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data; VIP=yes: with a VIP
 	$(BIN)/python -m tests.chaos --minutes $(MINUTES) --nodes $(NODES) --witnesses $(WITNESSES) --set engine=$(ENGINE) \
 	  --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
-	  $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
+	  $(if $(filter-out no 0,$(VIP)),--vip) $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
 
 pictures: $(READY) ## record the terminal pictures of the documentation again
 	$(BIN)/python docs/pictures/draw.py

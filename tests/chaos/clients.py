@@ -1,7 +1,7 @@
 """The clients. Each writes, reads and records in its own thread, during all faults.
 
 A client that *follows* tries the members until one accepts a write. It does not ask who is primary, so it finds a wrong
-server that accepts writes. A client that is *stuck* knows only one member."""
+server that accepts writes. A client that is *stuck* knows only one member, or only the VIP."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import ClassVar, Final
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection, Endpoint, connect
-from raftctl.mysql.errors import LockWaitTimeout, ReadOnly
+from raftctl.mysql.errors import LockWaitTimeout, ReadOnly, StatementTimeout
 from tests.chaos.journal import Journal, Operation, Outcome, Work
 
 CONNECT_SECONDS: Final = 1.0
@@ -42,7 +42,8 @@ TABLES: Final = (
 class Client(threading.Thread):
     """`number` is unique in the run. `stuck`: the only member that it knows, or "".
 
-    `pause`: seconds between two operations, on average."""
+    `pause`: seconds between two operations, on average.
+    `behind`: if its address is the VIP, the names of the members by their own addresses."""
 
     work: ClassVar[Work]
     title: ClassVar[str] = ""
@@ -58,6 +59,7 @@ class Client(threading.Thread):
         seed: int,
         stuck: str,
         pause: float,
+        behind: Mapping[str, str] | None = None,
     ) -> None:
         name = f"{self.title or self.work.value}-{number}" + (f"-{stuck}" if stuck else "")
         super().__init__(name=name, daemon=True)
@@ -68,6 +70,8 @@ class Client(threading.Thread):
         self._order = list(self._members)
         self._stuck = bool(stuck)
         self._pause = pause
+        self._behind = behind
+        self._member = ""  # that answers in this session
         self._number = number * NUMBERS_PER_CLIENT
         self._conn: Connection | None = None
         self._may_be_done = False
@@ -104,6 +108,9 @@ class Client(threading.Thread):
             self._conn.execute(f"USE `{self._database}`")
             self._conn.execute("SET SESSION innodb_lock_wait_timeout = 1, lock_wait_timeout = 1")
             self._conn.execute("SET SESSION transaction_read_only = DEFAULT")  # as for any client but raftctl
+            self._member = self._order[0]
+            if self._behind:
+                self._member = self._behind[self._conn.scalar("SELECT @@GLOBAL.report_host")]
         except MySQLError:
             self._leave()
             return False
@@ -120,14 +127,15 @@ class Client(threading.Thread):
         assert self._conn is not None
         self._number += 1
         self._may_be_done = False
-        member, began, key, saw, error = self._order[0], time.monotonic(), 0, 0, ""
-        outcome = Outcome.OK
+        member, began, key, saw, error = self._member, time.monotonic(), 0, 0, ""
+        outcome, waited = Outcome.OK, False
         try:
             key, saw = self.perform(self._conn, self._number)
         except MySQLError as failure:
             refused = isinstance(failure, ReadOnly | LockWaitTimeout) or failure.code == _DEADLOCK
             outcome = Outcome.UNKNOWN if self._may_be_done and not refused else Outcome.FAILED
             error = str(failure)
+            waited = isinstance(failure, StatementTimeout | LockWaitTimeout) or failure.code == _DEADLOCK
             self.refused += isinstance(failure, ReadOnly)
             key, saw = self.intended()
         operation = Operation(
@@ -141,6 +149,7 @@ class Client(threading.Thread):
             key=key,
             saw=saw,
             error=error,
+            waited=waited,
         )
         self._journal.write(operation)
         if outcome is Outcome.OK:

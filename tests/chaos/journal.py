@@ -34,7 +34,8 @@ class Work(enum.StrEnum):
 class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An attempt of a client. `number` is unique in the run.
 
-    `saw`: what was read. For CHANGE it is the old value of the register `key`, for TOTAL the sum."""
+    `saw`: what was read. For CHANGE it is the old value of the register `key`, for TOTAL the sum.
+    `waited`: the `error` is a timeout, or a conflict with the locks of another client."""
 
     client: str
     work: Work
@@ -46,6 +47,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     key: int = 0
     saw: int = 0
     error: str = ""
+    waited: bool = False
 
 
 class Happened(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -120,6 +120,10 @@ class Nemesis:
         _at_once([partial(self._sandbox.kill, name, fault.target) for name in has_it])
         return ""
 
+    def _kill_both(self, _: Fault, victim: str) -> None:
+        targets = (Target.CONTROLLER, Target.WATCHDOG)
+        _at_once([partial(self._sandbox.kill, victim, target, restart=False) for target in targets])
+
     def _blackout(self, fault: Fault, victim: str) -> str:
         detail = self._cut_power(self._names, fault)
         power_on(self._stage, self._others(victim))
@@ -336,6 +340,7 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.KILL: Nemesis._kill,
     Kind.FREEZE: Nemesis._freeze,
     Kind.KILL_ALL: Nemesis._kill_all,
+    Kind.KILL_BOTH: Nemesis._kill_both,
     Kind.RESTART_ALL: Nemesis._restart_all,
     Kind.ISOLATE: Nemesis._isolate,
     Kind.SPLIT: Nemesis._split,

@@ -19,7 +19,7 @@ import msgspec
 
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
-from tests.chaos import checker, claims, event, habits, outcome, timeline
+from tests.chaos import address, checker, claims, event, habits, outcome, timeline
 from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Client, RootJob, Teller
 from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
@@ -28,6 +28,7 @@ from tests.chaos.power import HOSTS, LOST
 from tests.chaos.schedule import ALL_THE_TIME, NOT_IN_A_GROUP, OUTSIDERS, Act, Habit, Round, schedule
 from tests.chaos.summary import Result
 from tests.chaos.trials import Trials
+from tests.support import vip
 from tests.support.outside_replica import OutsideReplica, outside_replica
 from tests.support.stage import Stage, connect_soon, start_stage
 
@@ -36,6 +37,7 @@ GIVES_WAY_SECONDS: Final = 20.0  # of these; then the DBA ends all habits
 THOROUGH_MINUTES: Final = 15.0  # in such a run, every habit must take effect, and claims must be judged
 PROGRESS: Final = 20  # acknowledgements
 HEALTHY_SECONDS: Final = 180.0  # after healing, until the whole cluster is well; on a slow machine a CLONE takes long
+VIP_SECONDS: Final = 20.0  # in a healthy cluster, until the VIP is in its place and its clients get on
 CLIENT_SECONDS: Final = 30.0  # for a client to end
 
 
@@ -53,6 +55,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     power_cuts: bool = False  # a host that is killed loses what it has not synced; this needs `disks`
     pause: float = 0.03
     habits: tuple[Habit, ...] = tuple(Habit)
+    vip: bool = False  # some clients know only a VIP, and controllers stay dead for long
 
     @property
     def is_group(self) -> bool:
@@ -69,6 +72,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         words += [f"--set {setting}" for setting in self.settings]
         words += [] if self.disks else ["--no-disks"]
         words += ["--power-cuts"] if self.power_cuts else []
+        words += ["--vip"] if self.vip else []
         words += [] if self.habits == tuple(Habit) else [f"--dba {','.join(self.habits) or 'none'}"]
         return f"python -m tests.chaos {' '.join(words)}"
 
@@ -91,7 +95,9 @@ class Run:
         self._say(f"a cluster of {plan.nodes} data members and {plan.witnesses} witnesses")
         with contextlib.ExitStack() as stack:
             made = stack.enter_context(
-                start_stage(nodes=plan.nodes, witnesses=plan.witnesses, settings=plan.settings, disks=plan.disks)
+                start_stage(
+                    nodes=plan.nodes, witnesses=plan.witnesses, settings=plan.settings, disks=plan.disks, vip=plan.vip
+                )
             )
             stack.callback(_keep_logs, made, self._directory)
             outsider = None
@@ -121,6 +127,8 @@ class _Course:
         )
         self._dba = Dba(self._desk, self._journal)
         self._clients = _clients(plan, made, directory)
+        self._at_vip = [client for client in self._clients if client.name.endswith(address.VIP)]
+        self._vip_checks = 0
         default_safety = not any(setting.startswith(("durability", "failover")) for setting in plan.settings)
         self._trials = Trials(made, self._journal, self._nemesis, self._clients, default_safety=default_safety)
         self._sightings: list[checker.Sighting] = []
@@ -151,7 +159,11 @@ class _Course:
         until, sandbox = time.monotonic() + 60 * self._plan.minutes, self._made.sandbox
         targets = (Target.WATCHDOG,) if "watchdog" in sandbox.host(sandbox.layout.names[0]).units() else ()
         rounds = schedule(
-            self._plan.seed, targets=targets, habits=self._plan.possible_habits, power_cuts=self._plan.power_cuts
+            self._plan.seed,
+            targets=targets,
+            habits=self._plan.possible_habits,
+            power_cuts=self._plan.power_cuts,
+            vip=self._plan.vip,
         )
         try:
             for plan in rounds:
@@ -181,7 +193,9 @@ class _Course:
     def _make_up(self, rounds: Iterator[Round]) -> None:
         """Give more rounds to the habits that have had no effect: on a slow machine, each may get only one turn."""
         choose = random.Random(f"{self._plan.seed} more")
-        for plan in itertools.islice((plan for plan in rounds if not plan.is_trial), checker.TRIES_ENOUGH):
+        for plan in itertools.islice(
+            (plan for plan in rounds if not (plan.is_trial or plan.outlasts_leases)), checker.TRIES_ENOUGH
+        ):
             self._await_health()
             effects = self._effects()
             idle = [one for one in self._plan.possible_habits if one not in ALL_THE_TIME and not effects.get(one)]
@@ -191,6 +205,10 @@ class _Course:
             self._play(msgspec.structs.replace(plan, acts=acts), time.monotonic() + PROGRESS_SECONDS)
 
     def _strike(self, plan: Round, until: float) -> None:
+        if plan.outlasts_leases:
+            self._await_health()
+            self._trials.outlast(*plan.faults)
+            return
         if plan.is_trial:
             self._trials.await_claim(until)
             self._dba.begin(plan.acts)
@@ -226,9 +244,21 @@ class _Course:
 
         self._await(complaint, HEALTHY_SECONDS)
         self._journal.note("healthy")
+        if self._plan.vip:
+            self._await_vip()
         self._sightings += outcome.sightings(self._made)
         if Habit.EVENT in self._plan.habits and not any(map(checker.check_events, self._ticks)):
             self._ticks += filter(None, [event.watch(self._desk)])
+
+    def _await_vip(self) -> None:
+        before = {client: client.acknowledged for client in self._at_vip}
+
+        def complaint() -> str:
+            idle = [client.name for client, count in before.items() if client.acknowledged == count]
+            return address.misplaced(self._made.status().primary, vip.holders(self._made.sandbox), idle)
+
+        self._await(complaint, VIP_SECONDS)
+        self._vip_checks += 1
 
     def _await(self, complaint: Callable[[], str], seconds: float) -> None:
         since = time.monotonic()
@@ -261,6 +291,7 @@ class _Course:
         violations += claims.check_claims(self._trials.held, operations, deeds, judged)
         violations += [text for seen in self._sightings for text in checker.check_sighting(seen, operations)]
         violations += [text for ticks in self._ticks for text in checker.check_events(ticks)]
+        violations += [text for spell in self._trials.spells for text in address.check_spell(spell, operations)]
         violations += outcome.crashes(made.sandbox.directory, made.sandbox.layout.names)
         if not self._plan.is_group:  # a group elects its primary before the log knows
             periods = outcome.periods(history, wall_ahead=self._wall_ahead)
@@ -297,9 +328,18 @@ class _Course:
             last_status=outcome.describe(made.status()),
             excerpt=excerpt if violations else [],
             power=dict(sorted(self._nemesis.power.done.items())),
+            vip=self._vip_counts(),
         )
         (directory / "result.json").write_bytes(msgspec.json.format(msgspec.json.encode(result), indent=1))
         return result
+
+    def _vip_counts(self) -> dict[str, int]:
+        counts = {
+            "acknowledged": sum(client.acknowledged for client in self._at_vip),
+            "holder checked": self._vip_checks,
+            "writes judged without controllers": len(self._trials.spells),
+        }
+        return counts if self._plan.vip else {}
 
     def _power_effects(self) -> dict[str, int]:
         """Power cuts show nothing about `memory` unless a replica has lost what it had received."""
@@ -326,15 +366,20 @@ def _clients(plan: Plan, made: Stage, directory: Path) -> list[Client]:
     kinds: list[tuple[type[Client], str]] = [(Appender, "")] * 2 + [(Teller, "")] * 2 + [(Changer, "")] * 3
     kinds += [(Auditor, ""), *((Appender, name) for name in data)]
     kinds += [(RootJob, name) for name in data if Habit.ROOT_JOB in plan.habits]
+    behind = {member.address: member.name for member in made.sandbox.layout.members}
+    if plan.vip:
+        kinds += [(kind, address.VIP) for kind in (Appender, Teller, Changer)]
+    known = {address.VIP: {address.VIP: vip.endpoint(made)}} if plan.vip else {}
     return [
         kind(
             number=number,
-            members=roots if kind is RootJob else members,
+            members=roots if kind is RootJob else known.get(stuck, members),
             database=made.database,
             directory=directory,
             seed=plan.seed,
             stuck=stuck,
             pause=plan.pause,
+            behind=behind if stuck == address.VIP else None,
         )
         for number, (kind, stuck) in enumerate(kinds, start=1)
     ]

@@ -20,6 +20,7 @@ class Kind(enum.StrEnum):
     KILL = "kill"
     FREEZE = "freeze"
     KILL_ALL = "kill-all"
+    KILL_BOTH = "kill-both"  # controller and watchdog of one host
     RESTART_ALL = "restart-all"  # all controllers at the same time
     ISOLATE = "isolate"  # one member from all others
     SPLIT = "split"  # two sides, at random
@@ -91,7 +92,8 @@ class Round(msgspec.Struct, frozen=True):
     """Faults one after the other, then `hold` seconds, then all are undone.
 
     Then clients must be able to write. With `until_healthy` the whole cluster must be healthy, and `calm` seconds
-    pass. In a round of trials, each fault takes one member away, and tests what `status` claimed before it."""
+    pass. In a round of trials, each fault takes one member away, and tests what `status` claimed before it.
+    A round that `outlasts_leases` begins in a healthy cluster, and holds its one fault for more than two leases."""
 
     faults: tuple[Fault, ...]
     hold: float
@@ -99,6 +101,7 @@ class Round(msgspec.Struct, frozen=True):
     calm: float
     acts: tuple[Act, ...] = ()
     is_trial: bool = False
+    outlasts_leases: bool = False
 
 
 _WEIGHTS: Final = {
@@ -131,23 +134,41 @@ _LOSSES: Final = {
     (Kind.FREEZE, Target.MYSQLD): 1,
     (Kind.ISOLATE, Target.HOST): 3,
 }
+_DEATHS: Final = (
+    (Kind.KILL_ALL, Whom.ANYBODY, Target.CONTROLLER),
+    (Kind.KILL_BOTH, Whom.PRIMARY, Target.WATCHDOG),
+    (Kind.KILL_BOTH, Whom.OTHER, Target.WATCHDOG),
+    (Kind.KILL, Whom.PRIMARY, Target.CONTROLLER),
+    (Kind.KILL, Whom.LEADER, Target.CONTROLLER),
+    (Kind.KILL, Whom.PRIMARY, Target.WATCHDOG),
+)
 _ACTS: Final = {0: 3, 1: 5, 2: 2}
 TRIAL_SHARE: Final = 0.3
 HOLD_SECONDS: Final = 8.0
 CALM_SECONDS: Final = 5.0
 POWER_SHARE: Final = 0.4
+DEATH_SHARE: Final = 0.3
 BOOT_SECONDS: Final = 15.0  # until a host that has returned may take part in a failover
 
 
 def schedule(
-    seed: int, *, targets: tuple[Target, ...] = (), habits: Collection[Habit] = (), power_cuts: bool = False
+    seed: int,
+    *,
+    targets: tuple[Target, ...] = (),
+    habits: Collection[Habit] = (),
+    power_cuts: bool = False,
+    vip: bool = False,
 ) -> Iterator[Round]:
     """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
-    `targets`: more targets than mysqld, controller and host, for example a watchdog. `power_cuts` adds rounds."""
+    `targets`: more targets than mysqld, controller and host, for example a watchdog.
+    `power_cuts` and `vip` add rounds. With `vip`, one without controllers comes before the first trial."""
     choose, acts = random.Random(f"{seed} trials"), _acts(seed, habits)
     power = random.Random(f"{seed} power")
+    deaths, when = _death_rounds(seed), random.Random(f"{seed} when")
     for number, plan in enumerate(_rounds(seed, targets)):
+        if vip and (when.random() < DEATH_SHARE or not number):
+            yield next(deaths)
         trial = _trial(choose)
         if choose.random() < TRIAL_SHARE or not number:
             yield from _with_acts(trial, next(acts))
@@ -188,6 +209,15 @@ def _power_round(choose: random.Random) -> Round:
         pause = choose.choice((0.0, choose.uniform(0, BOOT_SECONDS)))
         faults = (fault(Kind.POWER_CYCLE, Whom.OTHER), fault(Kind.KILL, Whom.PRIMARY, pause))
     return Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy, calm=0.0)
+
+
+def _death_rounds(seed: int) -> Iterator[Round]:
+    """Other rounds rarely leave raftctl's programs dead for longer than a lease. Each case gets its turn."""
+    choose, (first, *others) = random.Random(f"{seed} deaths"), _DEATHS
+    while True:
+        for kind, whom, target in (first, *choose.sample(others, len(others))):
+            fault = Fault(kind, whom, target, 0.0, choose.random(), restarts=False)
+            yield Round((fault,), hold=0.0, until_healthy=True, calm=0.0, outlasts_leases=True)
 
 
 def _acts(seed: int, habits: Collection[Habit]) -> Iterator[tuple[Act, ...]]:

@@ -16,6 +16,7 @@ class Result(msgspec.Struct):
     `faults` are counted by kind, `decisions` by kind of history entry, `tried` and `effects` by habit.
     `sightings`: how often a member's rows were checked in the course of the run.
     `power`: the cuts of hosts, how their relay logs were torn, and the received transactions that these lost.
+    `vip`: what was acknowledged at the VIP, and how often its checks were made.
     `excerpt`: the story around the first violation."""
 
     command: str
@@ -33,6 +34,7 @@ class Result(msgspec.Struct):
     last_status: str
     excerpt: list[str]
     power: dict[str, int] = {}
+    vip: dict[str, int] = {}
 
 
 def summary(result: Result, directory: Path) -> str:
@@ -50,6 +52,7 @@ def summary(result: Result, directory: Path) -> str:
         ),
         "faults: " + ", ".join(f"{kind} {n}" for kind, n in result.faults.items()),
         "power: " + (", ".join(f"{kind} {n}" for kind, n in result.power.items()) or "no data were dropped"),
+        "VIP: " + (", ".join(f"{what} {n}" for what, n in result.vip.items()) or "none"),
         "DBA, with effect: " + (", ".join(_effect(result, habit) for habit in result.effects) or "none"),
         (
             f"claims judged in {judged.trials} trials ({judged.disturbed} disturbed): a failure is tolerated"

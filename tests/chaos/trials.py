@@ -14,6 +14,7 @@ from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
 from tests.chaos import outcome
+from tests.chaos.address import STOP_SECONDS, Spell, must_go_on
 from tests.chaos.claims import Claim, Trial, shows_survival
 from tests.chaos.clients import Client
 from tests.chaos.journal import Journal
@@ -43,6 +44,7 @@ class Trials:
         self._lease_seconds = settings.lease_ttl
         self.from_memory = settings.acknowledge_from == "memory"
         self.held: list[Trial] = []
+        self.spells: list[Spell] = []
 
     def await_claim(self, until: float) -> None:
         """Give the cluster some time to recover from the last round, so that there is a claim to judge."""
@@ -82,6 +84,19 @@ class Trials:
             may_wait=is_blackout and self.from_memory,
         )
         self.held.append(self._watch(trial, until))
+
+    def outlast(self, fault: Fault) -> None:
+        """Leave programs of raftctl dead until a stop of writes after two leases would show."""
+        status = self._stage.cluster.status(STATUS_SECONDS)
+        struck = self._nemesis.cause(fault, status)
+        if struck is None:
+            return
+        time.sleep(2 * self._lease_seconds + 2 * STOP_SECONDS)
+        if status.health != "ok" or status.engine != "semi-sync" or not status.primary:
+            return
+        data, acks = sum(row.role == "data" for row in status.members), status.durability.required_acks or 0
+        if must_go_on(fault, struck.whom, primary=status.primary, acks=acks, data=data, members=len(status.members)):
+            self.spells.append(Spell(primary=status.primary, since=struck.at, until=time.monotonic()))
 
     def _watch(self, trial: Trial, until: float) -> Trial:
         waits_since, waited = math.inf, False

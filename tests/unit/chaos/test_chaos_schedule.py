@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Collection
 
+from raftctl.sandbox.cluster import Target
 from tests.chaos.habits import STEPS
 from tests.chaos.nemesis import DEEDS
 from tests.chaos.schedule import ALL_THE_TIME, NEED_CALM, Habit, Kind, Round, Whom, schedule
@@ -19,8 +20,8 @@ def test_a_seed_has_one_schedule() -> None:
 
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
-    with_power_cuts = itertools.islice(schedule(1, power_cuts=True), 600)
-    assert {fault.kind for plan in with_power_cuts for fault in plan.faults} == set(Kind) == set(DEEDS)
+    plans = itertools.islice(schedule(1, power_cuts=True, vip=True), 800)
+    assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind) == set(DEEDS)
 
 
 def test_power_cuts_only_add_rounds() -> None:
@@ -28,6 +29,21 @@ def test_power_cuts_only_add_rounds() -> None:
     others = [plan for plan in plans if plan.faults[0].kind not in (Kind.BLACKOUT, Kind.POWER_CYCLE)]
     assert 50 < len(others) < 90
     assert others == rounds(1, len(others))
+
+
+def test_a_vip_only_adds_rounds_in_which_programs_stay_dead() -> None:
+    plans = list(itertools.islice(schedule(1, habits=tuple(Habit), vip=True), 60))
+    others = [plan for plan in plans if not plan.outlasts_leases]
+    assert others == rounds(1, len(others))
+    deaths = [fault for plan in plans if plan.outlasts_leases for fault in plan.faults]
+    assert (deaths[0].kind, plans[0].outlasts_leases) == (Kind.KILL_ALL, True)
+    assert not any(fault.restarts for fault in deaths)
+    assert {(fault.kind, fault.target) for fault in deaths} == {
+        (Kind.KILL_ALL, Target.CONTROLLER),
+        (Kind.KILL, Target.CONTROLLER),
+        (Kind.KILL, Target.WATCHDOG),
+        (Kind.KILL_BOTH, Target.WATCHDOG),
+    }
 
 
 def test_every_habit_comes_soon_and_is_carried_out() -> None:
