@@ -7,7 +7,7 @@ import contextlib
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,14 +21,19 @@ from raftctl.client.api import split_address
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import RaftctlError, UsageError
+from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration
 from raftctl.mysql.client import Endpoint, unverified_tls
 from raftctl.sandbox.cluster import AnySandbox, Target, open_sandbox
+from raftctl.sandbox.layout import Shape
+from raftctl.sandbox.network import LOOPBACK, free_ports
+from raftctl.sandbox.one_address import accepts, find_haproxy, has_namespaces, running_haproxy
 from raftctl.sandbox.up import bring_up
-from raftctl.sandbox.writer import Writer
+from raftctl.sandbox.writer import RETRY_SECONDS, Writer
 from raftctl.secret import Secret
 
 WAIT_SECONDS = 60.0
 PATIENCE_SECONDS = 10.0  # timeout for one write, long enough for a busy disk
+RECONNECT_SECONDS = 0.01  # after an error at one address
 ROWS_BETWEEN = 100  # rows to write between two steps of the demo
 LOG_LINES = 100
 
@@ -44,7 +49,8 @@ def run(directory: Path | None) -> None:
         tell = _story()
         tell("three MySQL servers start on this machine, each with a controller")
         with shown(lines=False) as progress:
-            sandbox = bring_up(home, progress=progress)
+            shape = Shape(namespaces=True, vip=True) if has_namespaces() else Shape()
+            sandbox = bring_up(home, shape, progress=progress)
         lost = _show(sandbox, tell)
     finally:
         with contextlib.suppress(RaftctlError):
@@ -63,15 +69,61 @@ def _show(sandbox: AnySandbox, tell: Callable[[str], None]) -> int:
     """Run the demo and return the number of lost acknowledged rows."""
     cluster = open_cluster(Options(inventory=sandbox.inventory))
     login = read_option_file(sandbox.option_file)
-    writer = Writer(lambda: _endpoint(cluster, login), database=login.database, patience=PATIENCE_SECONDS)
-    try:
-        return _play(sandbox, cluster, login, writer, tell)
-    except RaftctlError:
-        print_evidence(cluster, writer)
-        raise
+    with way_to_primary(sandbox, cluster, login) as way:
+        writer = Writer(way.endpoint, database=login.database, patience=PATIENCE_SECONDS, retry=way.retry_seconds)
+        try:
+            return _play(sandbox, cluster, way, writer, tell)
+        except RaftctlError:
+            print_evidence(cluster, writer)
+            raise
 
 
-def _play(sandbox: AnySandbox, cluster: Cluster, login: Login, writer: Writer, tell: Callable[[str], None]) -> int:
+class Way(NamedTuple):
+    """How the application reaches the primary. `text` tells the user."""
+
+    text: str
+    endpoint: Callable[[], Endpoint | None]
+    retry_seconds: float = RETRY_SECONDS
+
+
+@contextlib.contextmanager
+def way_to_primary(sandbox: AnySandbox, cluster: Cluster, login: Login) -> Iterator[Way]:
+    """Use the sandbox's VIP, or else run HAProxy. Without both, the application asks the controllers."""
+
+    def one_address(what: str, host: str, port: int) -> Way:
+        text = f"the application has one address: {what} {host}:{port}"
+        return Way(text, lambda: _at(login, host, port), RECONNECT_SECONDS)
+
+    if vip := cluster.inventory.settings.vip_address:
+        yield one_address("the VIP", vip.partition("/")[0], sandbox.layout.members[0].mysql_port)
+        return
+    if program := find_haproxy():
+        path = sandbox.directory / "haproxy.cfg"
+        port = _configure_haproxy(cluster, path)
+        if accepts(program, path):
+            with running_haproxy(program, path):
+                yield one_address("HAProxy at", LOOPBACK, port)
+            return
+    yield Way("no VIP (needs root), no HAProxy 2.6+: the application asks raftctl", lambda: _endpoint(cluster, login))
+
+
+def _configure_haproxy(cluster: Cluster, path: Path) -> int:
+    """Write what `raftctl generate haproxy` prints, with free ports. Returns the port of the primary."""
+    primary_port, replicas_port = free_ports(2)
+    proxy = Proxy(
+        bind=LOOPBACK,
+        primary_port=primary_port,
+        replicas_port=replicas_port,
+        lag_seconds_max=10.0,
+        interval_seconds=0.5,
+        authority=cluster.inventory.credentials / "ca.crt",
+        script=SCRIPT,
+    )
+    path.write_text(configuration(cluster.inventory, proxy))
+    return primary_port
+
+
+def _play(sandbox: AnySandbox, cluster: Cluster, way: Way, writer: Writer, tell: Callable[[str], None]) -> int:
     def require_writes() -> None:
         _require(writer.wait_for(ROWS_BETWEEN, WAIT_SECONDS), "rows are acknowledged")
 
@@ -79,6 +131,7 @@ def _play(sandbox: AnySandbox, cluster: Cluster, login: Login, writer: Writer, t
     old = first.primary or ""
     tell(f"the cluster is healthy; {old} is the primary")
     _print_status(first)
+    tell(way.text)
     writer.start(WAIT_SECONDS)
     require_writes()
     tell(f"an application writes: {len(writer.acknowledged)} rows are acknowledged")
@@ -94,7 +147,7 @@ def _play(sandbox: AnySandbox, cluster: Cluster, login: Login, writer: Writer, t
     writer.stop()
     _print_status(_wait(cluster, _is_equal, "all members have all rows"))
     _print_history(cluster)
-    endpoint = _endpoint(cluster, login)
+    endpoint = way.endpoint()
     _require(endpoint is not None, "there is a primary at the end")
     assert endpoint is not None
     tally = writer.tally(endpoint)
@@ -136,7 +189,10 @@ def _endpoint(cluster: Cluster, login: Login) -> Endpoint | None:
     row = next((m for m in status.members if m.name == status.primary), None)
     if row is None or row.mysql is None or not row.mysql.address:
         return None
-    host, port = split_address(row.mysql.address)
+    return _at(login, *split_address(row.mysql.address))
+
+
+def _at(login: Login, host: str, port: int) -> Endpoint:
     return Endpoint(user=login.user, password=login.password, host=host, port=port, tls=unverified_tls())
 
 
