@@ -76,6 +76,7 @@ class Client(threading.Thread):
         self._conn: Connection | None = None
         self._may_be_done = False
         self._ending = threading.Event()
+        self.slowness = 1.0  # a factor for its pauses
         self.acknowledged = 0
         self.refused = 0  # by a read-only server
         self.latest: Operation | None = None  # that succeeded
@@ -100,7 +101,7 @@ class Client(threading.Thread):
                 self._ending.wait(self.stuck_pause if self._stuck else self._pause)
                 continue
             self._attempt()
-            self._ending.wait(self.random.expovariate(1 / self._pause))
+            self._ending.wait(self.random.expovariate(1 / self._pause) * self.slowness)
 
     def _connect(self) -> bool:
         try:

@@ -36,6 +36,7 @@ PROGRESS_SECONDS: Final = 90.0  # after healing, until clients that follow the p
 GIVES_WAY_SECONDS: Final = 20.0  # of these; then the DBA ends all habits
 THOROUGH_MINUTES: Final = 15.0  # in such a run, every habit must take effect, and claims must be judged
 PROGRESS: Final = 20  # acknowledgements
+SLOWNESS: Final = 20.0
 HEALTHY_SECONDS: Final = 180.0  # after healing, until the whole cluster is well; on a slow machine a CLONE takes long
 VIP_SECONDS: Final = 20.0  # in a healthy cluster, until the VIP is in its place and its clients get on
 CLIENT_SECONDS: Final = 30.0  # for a client to end
@@ -236,19 +237,27 @@ class _Course:
 
     def _await_health(self) -> None:
         self._journal.note("await health")
+        slow_from = time.monotonic() + HEALTHY_SECONDS / 3
 
         def complaint() -> str:
+            if time.monotonic() > slow_from:  # a member that catches up shares the processors with all clients
+                self._slow_down(SLOWNESS)
             self._nemesis.resume()
             unfinished = self._dba.end_all()
             return self._nemesis.bring_back() or unfinished or outcome.ill(self._made)
 
         self._await(complaint, HEALTHY_SECONDS)
+        self._slow_down(1.0)
         self._journal.note("healthy")
         if self._plan.vip:
             self._await_vip()
         self._sightings += outcome.sightings(self._made)
         if Habit.EVENT in self._plan.habits and not any(map(checker.check_events, self._ticks)):
             self._ticks += filter(None, [event.watch(self._desk)])
+
+    def _slow_down(self, factor: float) -> None:
+        for client in self._clients:
+            client.slowness = factor
 
     def _await_vip(self) -> None:
         before = {client: client.acknowledged for client in self._at_vip}
