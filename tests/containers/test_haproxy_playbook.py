@@ -32,7 +32,7 @@ def test_it_keeps_the_hosts_own_configuration_and_replaces_its_earlier_one(tmp_p
     with container_hosts(tmp_path, subnet="10.213.86", names=("db1",)) as hosts:
 
         def ports() -> set[str]:
-            listening = hosts.sh("db1", "ss -Hltnp | grep haproxy").splitlines()
+            listening = hosts.sh("db1", "ss -Hltn '( sport = :8080 or sport = :6446 or sport = :6447 )'").splitlines()
             return {line.split()[3].rpartition(":")[2] for line in listening}
 
         def worker_users() -> set[str]:

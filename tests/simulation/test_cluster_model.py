@@ -125,6 +125,7 @@ def test_each_schedule_passes_without_its_mutation(mutation: Mutation) -> None:
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=_by_name)
+@pytest.mark.search
 def test_a_broken_rule_is_noticed(mutation: Mutation) -> None:
     for seed in range(200):
         try:

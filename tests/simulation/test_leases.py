@@ -52,6 +52,7 @@ def test_the_primary_does_change() -> None:
 
 
 @pytest.mark.parametrize("rules", [NobodyWaits, RestartForgotten, CountedFromReceipt])
+@pytest.mark.search
 def test_a_broken_rule_is_noticed(rules: type[Rules]) -> None:
     for seed in range(200):  # few lives notice the last one
         try:
