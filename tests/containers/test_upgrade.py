@@ -84,13 +84,13 @@ def test_a_half_upgraded_cluster_fails_over_and_the_upgrade_goes_on(tmp_path):
 
 
 def a_later_release(directory):
-    """Return today's program as release 99.0.0, in which `failover.cooldown` needs one more cluster version."""
+    """Return today's program as release 99.0.0, in which `durability_policy` needs one more cluster version."""
     package = directory / "raftctl-99.0.0" / "raftctl"
     shutil.copytree(Path(raftctl.__file__).parent, package, ignore=shutil.ignore_patterns("__pycache__"))
     for file, name, value in [
         ("__init__.py", "__version__", '"99.0.0"'),
         ("cluster/versions.py", "CLUSTER_VERSION: Final", CLUSTER_VERSION + 1),
-        ("cluster/state.py", "SETTING_VERSIONS", {"failover_cooldown": CLUSTER_VERSION + 1}),
+        ("cluster/state.py", "SETTING_VERSIONS", {"durability_policy": CLUSTER_VERSION + 1}),
     ]:
         text, count = re.subn(rf"(?m)^{name} = .*", f"{name} = {value}", (package / file).read_text())
         assert count == 1
@@ -110,7 +110,7 @@ def test_a_group_goes_back_until_the_cluster_version_rises(tmp_path):
             assert running(stage) == dict.fromkeys(MEMBERS, OLD)
             run_bootstrap(hosts, later)
             assert stage.wait_healthy().cluster_version == 2, "an upgrade alone leaves the way back open"
-            later.run("-i", str(hosts.inventory), "config", "set", "failover.cooldown=61s", "--yes")
+            later.run("-i", str(hosts.inventory), "config", "set", "durability_policy=available", "--yes")
             stage.wait(lambda status: status.cluster_version == CLUSTER_VERSION + 1, "the cluster version rises")
             refused = hosts.attempt("bootstrap", "--yes")
             assert (refused.returncode, "raftctl 99.0.0" in refused.stderr) == (2, True)
