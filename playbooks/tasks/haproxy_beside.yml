@@ -25,6 +25,25 @@
         mode: "0755"
       loop: "{{ [added_directory] + ([drop_in_directory] if needs_drop_in | bool else []) }}"
 
+    # HAProxy accepts a second `bind` of a port, and would send its clients to either proxy.
+    - name: Look for another file with these ports
+      ansible.builtin.command:
+        argv: [grep, -rlE, --include=*.cfg, "--exclude={{ added_file | basename }}", "{{ binds_port }}", "{{ haproxy_directory }}"]
+      vars:
+        binds_port: "^[[:space:]]*bind[[:space:]].*:({{ haproxy_primary_port }}|{{ haproxy_replicas_port }})([^0-9]|$)"
+      register: taken
+      changed_when: false
+      failed_when: false
+      check_mode: false
+
+    - name: Check that the ports are free
+      ansible.builtin.assert:
+        that: taken.rc != 0
+        fail_msg: >-
+          {{ taken.stdout_lines | join(', ') }} already binds port {{ haproxy_primary_port }} or {{ haproxy_replicas_port }}.
+          Remove that proxy, or choose others with -e haproxy_primary_port=PORT -e haproxy_replicas_port=PORT
+        quiet: true
+
     - name: Write the cluster's file
       ansible.builtin.copy:
         content: "{{ generated.configuration }}"

@@ -56,6 +56,8 @@ def configuration(cluster: ClusterInventory, proxy: Proxy) -> str:
 # Write it again when members are added or removed.
 
 global
+    # The script must not be interrupted while it changes the servers.
+    tune.lua.forced-yield 10000
     lua-load {_quoted(proxy.script)}
 
 defaults raftctl-{name}
@@ -67,8 +69,6 @@ defaults raftctl-{name}
     # The same as MySQL's wait_timeout, so that HAProxy closes no idle connection earlier.
     timeout client 8h
     timeout server 8h
-    # A name that cannot be resolved does not keep HAProxy from starting.
-    default-server init-addr libc,none
 
 # The script enables a server when its controller says so.
 listen {name}-primary
@@ -130,7 +130,7 @@ defaults raftctl-{name}
     timeout check 2s
     option httpchk
     http-check expect status 200
-    default-server init-addr libc,none check-ssl verify required ca-file {_quoted(proxy.authority)} {checks}
+    default-server check-ssl verify required ca-file {_quoted(proxy.authority)} {checks}
 
 listen {name}-primary
     bind {primary}

@@ -118,6 +118,7 @@ local function heard(cluster, member, role)
 end
 
 local function missed(member, problem, is_silent)
+  member.is_old_until = 0 -- it may return as a later release
   if problem ~= member.problem then
     core.Warning(("raftctl: no answer from the controller of %s: %s"):format(member.name, problem))
   end

@@ -62,7 +62,9 @@ def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open:
     """Whether this member is the primary. `is_open`: the answer of `/primary`. `confirmed`: `state` is current."""
     if mysql.state is MySQLState.DOWN:
         return Verdict.NO
-    if confirmed and state.phase is Phase.SWITCHOVER and state.previous_primary == me:
+    # In a group, the primary works on until the target's controller acts, which may be never.
+    closes_now = state.phase is Phase.SWITCHOVER and rules_for(state.engine).needs_lease
+    if confirmed and closes_now and state.previous_primary == me:
         return Verdict.NO  # before mysqld refuses writes, so that a client gets one error and not two
     if is_open:
         return Verdict.YES

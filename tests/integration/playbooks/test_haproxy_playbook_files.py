@@ -38,16 +38,16 @@ def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path:
         json.dumps(variables),
     ]
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"}
-    done = subprocess.run(
-        command,
-        cwd=tmp_path,
-        env=environment,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=280,
-        check=False,
-    )
+
+    def play() -> subprocess.CompletedProcess[str]:
+        quiet = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
+        return subprocess.run(command, cwd=tmp_path, env=environment, timeout=280, check=False, **quiet)
+
+    other = tmp_path / "other.cfg"
+    other.write_text("listen billing-primary\n  bind *:7000\n")
+    assert (play().returncode, list(tmp_path.glob("raftctl.d/*"))) == (2, []), "another cluster has the port"
+    other.unlink()
+    done = play()
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
     assert (tmp_path / "haproxy.cfg").read_text() == own
     added = (tmp_path / "raftctl.d" / "zz-raftctl-orders.cfg").read_text()

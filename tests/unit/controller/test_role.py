@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.facts import MySQLFacts, MySQLState
-from raftctl.cluster.state import Phase
+from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.api import role
 from raftctl.controller.api.role import Verdict, primary_verdict, replica_verdict
 from tests.support import api_server
@@ -36,7 +36,8 @@ UNREAD = replace(STEADY, phase=Phase.UNINITIALIZED, primary="")
         (STEADY, MySQLFacts(MySQLState.DOWN, WRITABLE), False, False, Verdict.NO),
         (STEADY, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, Verdict.STALLED),
         (FAILOVER, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, Verdict.NO),
-        (SWITCHOVER, MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, Verdict.NO),  # a group's old primary
+        (SWITCHOVER, MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, Verdict.NO),
+        (replace(SWITCHOVER, engine=Engine.GROUP), MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, Verdict.YES),
     ],
 )
 def test_primary(state, mysql, is_open, confirmed, expected) -> None:
