@@ -45,6 +45,7 @@ from raftctl.mysql.group import prove_commit
 from raftctl.mysql.saved import newest
 from raftctl.planner import actions as do
 from raftctl.planner.engines import MysqldRules, rules_for
+from raftctl.planner.group.overtaken import why_to_end
 from raftctl.planner.lease import Lease
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.pace import STEADY_SECONDS
@@ -470,8 +471,7 @@ class MysqldReconciler:
             return
         seen = self._last.observation
         if not self._rules.needs_lease:  # Group Replication: the MySQL group decides who is the primary
-            if isinstance(self._running, (do.FoundGroup, do.JoinGroup)):
-                why = "its group is lost, and START GROUP_REPLICATION would block for a minute"
+            if why := why_to_end(self._running, after):
                 logger.warning("killing mysqld: %s", why)
                 self._context.history.add(Event.MYSQLD_KILLED, why)
                 in_background(self._rebuilder.end_mysqld())
