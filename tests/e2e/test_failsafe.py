@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.client.dial import CallError, api_of
+from raftctl.client.api import CallError
+from raftctl.client.dial import api_of
 from raftctl.mysql.client import connect
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage, clients_of
