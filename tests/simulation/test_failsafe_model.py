@@ -24,6 +24,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Receiver, needs_members, permitted_until
 from raftctl.cluster.state import ClusterState, MemberRole, Settings
 from raftctl.planner.reports import ReportBook
+from raftctl.planner.semi_sync.explain import explain_loss
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.failsafe import terms_for
 from tests.support.planner_builders import a_channel, a_member, a_replica, a_report, a_state, a_view
@@ -196,3 +197,10 @@ def test_a_new_outsider_ends_the_permission_unless_commits_wait_for_it() -> None
     state = a_state()
     looks = (look(state, 1, (), outsiders=1, extra_acks=extra) for extra in (0, 1))
     assert [needs_members(Rules().terms(state), one) for one in looks] == [False, True]
+
+
+def test_a_prediction_looks_beyond_the_wait_for_the_failsafe() -> None:
+    state = a_state()
+    view = a_view(state)
+    young = replace(view, members={name: replace(seen, fenced_seconds=0.0) for name, seen in view.members.items()})
+    assert explain_loss(state, young, "db1", leader="db2").serving

@@ -139,10 +139,11 @@ def _receive(view: ClusterView, names: Iterable[str], gtids: GTIDSet) -> Cluster
 
 
 def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
-    """Return `view` as if every observed mysqld had already stopped receiving and writing."""
+    """Return `view` as if every observed mysqld had long stopped receiving and writing."""
     fenced = {
         name: replace(
             seen,
+            fenced_seconds=float("inf"),
             report=replace(
                 seen.report, version=state.version, epoch=state.epoch, fenced_epoch=state.epoch, holds=observation.holds
             ),

@@ -149,7 +149,7 @@ def test_a_change_that_any_controller_is_asked_for_reaches_the_leader(cluster: S
 def test_explain_tells_what_a_loss_would_do(cluster: Stage):
     primary = cluster.wait_healthy().primary
     found = json.loads(raftctl(cluster, "explain", "-o", "json").stdout)
-    assert (found["member"], found["role"], found["serving"]) == (primary, "primary", True)
+    assert (found["member"], found["role"], found["serving"]) == (primary, "primary", True), found["outcome"]
     assert found["promoted"] in {one["name"] for one in found["candidates"] if one["eligible"]}
     replica = next(name for name in ("db1", "db2", "db3") if name != primary)
     table = raftctl(cluster, "explain", replica)
