@@ -100,7 +100,7 @@ async def test_a_request_of_the_first_release_means_the_same(
     async def find_leader(node: Node) -> str:
         return node.name
 
-    async def carry_out(_: Node, request: object, *, dry_run: bool) -> OperationResult:
+    async def carry_out(_: Node, request: object, *, dry_run: bool, is_wanted: object) -> OperationResult:
         carried_out.append((request, dry_run))
         return OperationResult(applied=True)
 
