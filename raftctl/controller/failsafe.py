@@ -14,7 +14,7 @@ from typing import Final
 from raftctl.cluster.failsafe import Look, Quorum, Receiver, Terms, needs_members, permitted_until
 from raftctl.controller.process import clock
 from raftctl.errors import MySQLError
-from raftctl.hosts import tcp_progress
+from raftctl.hosts import tcp_sockets
 from raftctl.mysql.client import Connection, Endpoint, connect
 from raftctl.mysql.dump_threads import DumpThread, read_source
 from raftctl.mysql.sessions import WATCHER
@@ -86,6 +86,6 @@ class Failsafe:
 
 
 def _receiver(thread: DumpThread, port: int) -> Receiver:
-    found = tcp_progress.confirmed(port=port, peer=thread.address, peer_port=thread.port) if thread.port else None
+    found = tcp_sockets.confirmed(port=port, peer=thread.address, peer_port=thread.port) if thread.port else None
     connection, confirmed_bytes = found or (b"", 0)
     return Receiver(thread.server_uuid, thread.acknowledges, connection, confirmed_bytes)

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from raftctl.hosts.tcp_progress import confirmed
+from raftctl.hosts.tcp_sockets import confirmed
 from tests.support.waiting import wait_until
 
 
