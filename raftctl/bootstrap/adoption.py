@@ -31,6 +31,7 @@ from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
 from raftctl.mysql import by_hand
 from raftctl.mysql.accounts import is_own, replication_user
+from raftctl.mysql.errors import LockWaitTimeout
 from raftctl.mysql.group import GroupAccount, take_over
 from raftctl.mysql.replication import Source
 from raftctl.secret import Secret
@@ -218,8 +219,14 @@ class Adoption:
             if plan.restart:
                 start_units(plan.host, again=True)
 
+        def prepare_to_take_over(server: ServerChange) -> None:
+            with contextlib.suppress(LockWaitTimeout):  # its controller will do it
+                formation.create_replication_accounts(server.host, self._cluster, self._secrets)
+
         if self._in_use and self._first.group is None:
             formation.create_replication_accounts(self._primary.host, self._cluster, self._secrets)
+            kept = [server for server in self._acknowledging if server.host.name not in self._first.seeds]
+            waiting.on_all(prepare_to_take_over, kept)
         for server in self._acknowledging:
             formation.announce_login(server.host, self._first.name, self._secrets)
         for server in self._replicas:

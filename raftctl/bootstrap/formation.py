@@ -11,7 +11,7 @@ import msgspec
 from raftctl import __version__
 from raftctl.bootstrap.existing_group import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
-from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
+from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in, own_endpoint
 from raftctl.client.waiting import poll
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
@@ -19,14 +19,14 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
 from raftctl.cluster.status import build_status
 from raftctl.cluster.status_model import ClusterStatus, IssueCode
-from raftctl.controller.mysqld.executor import accounts_mark, login_mark
+from raftctl.controller.mysqld.executor import accounts_marks, login_mark
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql import variables
-from raftctl.mysql.accounts import keep_accounts, remote_users, replication_user
+from raftctl.mysql.accounts import keep_accounts, remote_users, replication_user, restricts_sessions
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
@@ -75,14 +75,18 @@ def create_replication_accounts(host: InventoryHost, cluster: ClusterInventory, 
     """Create the accounts with which other members replicate from this host. Raises RaftctlError.
 
     Its controller maintains them once the cluster is initialized. If it starts after this call, it does not create them
-    again, which would keep the first primary read-only for longer."""
+    again, which would delay the first write after the bootstrap, or after an early change of primary."""
     users = remote_users({host.name: "" for host in cluster.hosts if host.has_mysql})
-    with log_in(own_endpoint(host, secrets)) as conn:
-        passwords = {user: secrets.password(user, uid) for user, uid in users.items()}
-        privileges = profile_for(cluster.engine).replication_privileges
+    passwords = {user: secrets.password(user, uid) for user, uid in users.items()}
+    privileges = profile_for(cluster.engine).replication_privileges
+
+    def create(conn: Connection) -> dict[str, bytes]:
+        restricted = restricts_sessions(conn)
         keep_accounts(conn, passwords, privileges=privileges, timeout=CALL_SECONDS)
-        name, content = accounts_mark(variables.read(conn, "server_uuid"), passwords)
-    reach(host).write_file(f"{HostLayout(host.directory).state}/{name}", content, mode=0o600)
+        return accounts_marks(variables.read(conn, "server_uuid"), passwords, restricted=restricted)
+
+    for name, content in despite_brief_locks(own_endpoint(host, secrets), create).items():
+        reach(host).write_file(f"{HostLayout(host.directory).state}/{name}", content, mode=0o600)
 
 
 def announce_login(host: InventoryHost, source: str, secrets: Secrets) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.host_plan import HostPlan, write_files
 from raftctl.bootstrap.install import system
-from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in
+from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, despite_brief_locks
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of
@@ -58,8 +58,9 @@ def install(
     system.apply(plan.host, plan.system, progress=step)
     if plan.admin_account:
         step("creating raftctl's MySQL account")
-        with log_in(admin_endpoint(plan.host, cluster.admin, admin_password)) as conn:
-            create_admin(conn, secrets.password(ADMIN_USER), profile_for(cluster.engine).admin_privileges)
+        password, privileges = secrets.password(ADMIN_USER), profile_for(cluster.engine).admin_privileges
+        login = admin_endpoint(plan.host, cluster.admin, admin_password)
+        despite_brief_locks(login, lambda conn: create_admin(conn, password, privileges))
 
 
 def start(plan: HostPlan, *, progress: Callable[[str], None]) -> None:

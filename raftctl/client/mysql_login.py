@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import socket
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.reach import located, mysql_dialer
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, InventoryHost
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.errors import LockWaitTimeout
 from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 
+T = TypeVar("T")
+
 CALL_SECONDS = 5.0
+LOCK_ATTEMPTS = 3
 
 
 def admin_secret(login: AdminLogin) -> Secret:
@@ -62,3 +69,14 @@ def _fail(error: HostError, _timeout: float) -> socket.socket:
 def log_in(endpoint: Endpoint) -> Connection:
     """Connect to a host's mysqld, with a deadline for each call. Raises MySQLError."""
     return connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS)
+
+
+def despite_brief_locks(endpoint: Endpoint, change: Callable[[Connection], T]) -> T:
+    """Log in and make a change that can be repeated. Raises MySQLError.
+
+    On a replica, an account change gives way to the applier after a second, which a busy server can exceed."""
+    for _ in range(LOCK_ATTEMPTS - 1):
+        with contextlib.suppress(LockWaitTimeout), log_in(endpoint) as conn:
+            return change(conn)
+    with log_in(endpoint) as conn:
+        return change(conn)

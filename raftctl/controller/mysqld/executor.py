@@ -62,6 +62,7 @@ START_SECONDS: Final = 5.0
 CLONE_SECONDS: Final = 24 * 3600.0
 _SOURCE_LOGIN: Final = "source-login"
 _ACCOUNTS_MADE: Final = "accounts-made"
+_LIMITS_LIFTED: Final = "limits-lifted"
 _GROUP: Final = "group"  # placeholder for the CA file's name: in a MySQL group, one file has the CAs of all members
 # These end sessions or statements that are in the way, and return their users.
 _FREEING: Final[Mapping[type[do.Action], Callable[..., Iterable[str]]]] = {
@@ -99,7 +100,7 @@ class ActionExecutor:
         self.group_record = self._group.record
         self.unsynced = UnsyncedRelayLog(context.directory, boot=boot_id())
         self._login = Remembered(context.directory / _SOURCE_LOGIN)
-        self._limits = Remembered(context.directory / "limits-lifted")
+        self._limits = Remembered(context.directory / _LIMITS_LIFTED)
         self._accounts = Remembered(context.directory / _ACCOUNTS_MADE)
         self._killed = Remembered(context.directory / "killed-in-group")
 
@@ -421,9 +422,12 @@ def _accounts_made(server_uuid: str, passwords: Mapping[str, Secret]) -> tuple[s
     )
 
 
-def accounts_mark(server_uuid: str, passwords: Mapping[str, Secret]) -> tuple[str, bytes]:
-    """Return name and content of the file that tells a starting controller that these accounts are made."""
-    return _ACCOUNTS_MADE, _digest(_accounts_made(server_uuid, passwords)).encode()
+def accounts_marks(server_uuid: str, passwords: Mapping[str, Secret], *, restricted: bool) -> dict[str, bytes]:
+    """Return the files that tell a starting controller that `keep_accounts` has made these accounts."""
+    return {
+        _ACCOUNTS_MADE: _digest(_accounts_made(server_uuid, passwords)).encode(),
+        _LIMITS_LIFTED: _digest((server_uuid, str(restricted))).encode(),
+    }
 
 
 def login_mark(password: Secret, source: str) -> tuple[str, bytes]:

@@ -115,6 +115,8 @@ def test_it_is_adopted_without_harm(distribution, record_property):
         assert (report.primary, report.changed) == ("db2", planned.changed)
         assert (mysqld_pid(site.sandbox, "db2"), site.shop.connections) == (pids["db2"], 1)
         assert site.first_binary_logs() == logs
+        made = "SELECT user FROM mysql.user WHERE user LIKE 'raftctl%' AND host = '%' ORDER BY 1"
+        assert len({site.sql(name, made) for name in site.names}) == 1
         assert not any(hand_made.was_cloned(site.sql, name) for name in site.names)
         kept = "SELECT @@server_id, @@binlog_expire_logs_seconds, @@replica_parallel_workers, @@sync_binlog"
         assert [site.sql(name, kept) for name in site.names] == [f"{n}\t5184000\t3\t1" for n in (1, 2, 3)]
