@@ -59,7 +59,7 @@ def is_healthy_replica(mysql: MySQLFacts | None, lag_max: float) -> bool:
 
 
 def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open: bool, confirmed: bool) -> Verdict:
-    """Whether this member is the primary. `is_open`: the answer of `/primary`. `confirmed`: `state` is current."""
+    """Whether this member is the primary. `is_open`: mysqld accepts writes. `confirmed`: `state` is current."""
     if mysql.state is MySQLState.DOWN:
         return Verdict.NO
     # In a group, the primary works on until the target's controller acts, which may be never.
@@ -134,7 +134,7 @@ class RoleWatch:
         node, state, reconciler = self._node, self._node.state, self._node.reconciler
         # The report has nothing about mysqld before the first probe, and on a witness.
         mysql = node.report().mysql or MySQLFacts(MySQLState.UNKNOWN if reconciler else MySQLState.DOWN)
-        is_open, confirmed = (reconciler.is_open_primary, reconciler.confirmed) if reconciler else (False, True)
+        is_open, confirmed = (reconciler.takes_clients, reconciler.confirmed) if reconciler else (False, True)
         primary = primary_verdict(state, node.name, mysql, is_open=is_open, confirmed=confirmed)
         # Each answer costs a TLS handshake. So in a change of primary, only the two members concerned answer early.
         tag = "down" if mysql.state is MySQLState.DOWN else primary.value

@@ -102,6 +102,7 @@ class MysqldReconciler:
         self._last = ProbeResult(0, state=MySQLState.UNKNOWN)
         self._memory = Memory(context.me, context.clock())
         self._running: do.Action | None = None
+        self._opened_epoch: int | None = None  # until the next probe
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
@@ -114,7 +115,7 @@ class MysqldReconciler:
             context,
             lease,
             is_current=lambda: self.confirmed,
-            is_open=lambda: self.is_open_primary,
+            is_open=lambda: self.takes_clients,
             mysql=lambda: self._memory.report.mysql,
             failsafe_seconds=self.failsafe.left,
             on_change=on_change,
@@ -192,6 +193,12 @@ class MysqldReconciler:
         if seen is None or rules.describe(self._log.state, self._context.me, seen) is not MySQLState.PRIMARY:
             return False
         return self._may_be_open()
+
+    @property
+    def takes_clients(self) -> bool:
+        """Like `is_open_primary`, but True at once when mysqld has been made writable: clients wait for this."""
+        state = self._log.state
+        return (self._opened_epoch == state.epoch and state.primary == self._context.me) or self.is_open_primary
 
     @property
     def password_in_use(self) -> bool:
@@ -332,7 +339,7 @@ class MysqldReconciler:
         has_ended = probe.state is MySQLState.DOWN and self._last.state is not MySQLState.DOWN
         if probe.observation is not None or has_ended:
             self.started_read_only = False
-        self._last, before = probe, self._memory.report
+        self._last, before, self._opened_epoch = probe, self._memory.report, None
         plan = self._memory.observed(state, probe, known, self._context.clock())
         report = self._memory.report
         self.harmless.poke()
@@ -396,7 +403,9 @@ class MysqldReconciler:
             self._running = None
         memory.done(action, state.epoch, clock(), answer)
         if isinstance(action, do.EnableWrites):
-            self.vip.opened(state.epoch)
+            self._opened_epoch = state.epoch
+            self.vip.opened()
+            self._on_change()
         logger.info("done: %s", action)
         if entry := _history_entry(action, answer):
             event, why = entry

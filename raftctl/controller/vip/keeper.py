@@ -60,18 +60,15 @@ class VipKeeper:
         self._note: Note | None = None
         self._interface = (-1, "")  # the host's own setting, and the `settings_number` at which it was read
         self._acted_on = Claim()
-        self._opened_epoch: int | None = None
         self._was_other = False
         self._obstacles, self._next_survey = "", -math.inf
 
-    def opened(self, epoch: int) -> None:
-        """Take the address now: mysqld has just been made writable, which only the next probe will show."""
-        self._opened_epoch = epoch
+    def opened(self) -> None:
+        """Take the address now: mysqld has just been made writable."""
         self._wake.set()
 
     def observed(self) -> None:
         """Call this after each probe of mysqld."""
-        self._opened_epoch = None
         if (mysql := self._mysql()) is not None and mysql.state in _NOT_PRIMARY:
             self._was_other = True
         if self._note is None:
@@ -122,13 +119,13 @@ class VipKeeper:
 
     def _claim(self) -> Claim:
         context, state = self._context, self._context.log.state
-        now, is_opened = context.clock(), self._opened_epoch == state.epoch and state.primary == context.me
+        now = context.clock()
         lease_seconds = self._lease.left(now)
         known = Standing(
             mysql=self._mysql(),
             confirmed=self._is_current(),
             has_leader=bool(context.leader()),
-            is_open=is_opened or self._is_open(),
+            is_open=self._is_open(),
             lease_seconds=lease_seconds,
             failsafe_seconds=self._failsafe_seconds(),
             is_new=not lease_seconds and not self._lease.is_over(now, ttl=state.settings.lease_ttl),

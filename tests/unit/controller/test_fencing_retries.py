@@ -24,6 +24,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.services import Unit
 from raftctl.hosts.supervised import SupervisorServices
 from raftctl.mysql.client import Endpoint
+from raftctl.planner.actions import EnableWrites
 from raftctl.planner.lease import Lease
 from raftctl.planner.memory import Circumstances, ProbeResult
 from raftctl.secret import Secret
@@ -149,6 +150,22 @@ def test_a_late_answer_of_mysqld_does_not_close_the_primary_for_clients(tmp_path
 
     answers, late, hangs = ProbeResult(1, a_source()), ProbeResult(1), ProbeResult(1, state=MySQLState.UNRESPONSIVE)
     assert asyncio.run(open_after(late, answers, late, hangs, answers)) == [False, True, True, False, True]
+
+
+def test_clients_are_sent_to_a_new_primary_before_the_next_probe(tmp_path: Path) -> None:
+    log = ClusterLog()
+    log.state = a_state(epoch=1)
+
+    async def takes_clients() -> list[bool]:
+        reconciler = reconciler_of(tmp_path, History("db1", log), log, Lease(time.monotonic()))
+        reconciler._executor.carry_out = lambda *_: None
+        before = reconciler.takes_clients
+        await reconciler._do(EnableWrites(1), log.state)
+        opened = reconciler.takes_clients
+        reconciler._decide(ProbeResult(1, state=MySQLState.DOWN), log.state, Circumstances(confirmed=True))
+        return [before, opened, reconciler.takes_clients]
+
+    assert asyncio.run(takes_clients()) == [False, True, False]
 
 
 def test_successes_and_fewer_and_fewer_failures_are_recorded() -> None:
