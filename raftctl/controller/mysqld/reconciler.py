@@ -102,7 +102,7 @@ class MysqldReconciler:
         self._last = ProbeResult(0, state=MySQLState.UNKNOWN)
         self._memory = Memory(context.me, context.clock())
         self._running: do.Action | None = None
-        self._opened_epoch: int | None = None  # until the next probe
+        self._opened_epoch: int | None = None  # until a probe has a result
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
@@ -339,7 +339,9 @@ class MysqldReconciler:
         has_ended = probe.state is MySQLState.DOWN and self._last.state is not MySQLState.DOWN
         if probe.observation is not None or has_ended:
             self.started_read_only = False
-        self._last, before, self._opened_epoch = probe, self._memory.report, None
+        if probe.observation is not None or probe.state is not None:  # a late answer says nothing
+            self._opened_epoch = None
+        self._last, before = probe, self._memory.report
         plan = self._memory.observed(state, probe, known, self._context.clock())
         report = self._memory.report
         self.harmless.poke()

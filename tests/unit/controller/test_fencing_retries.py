@@ -161,6 +161,7 @@ def test_clients_are_sent_to_a_new_primary_before_the_next_probe(tmp_path: Path)
         reconciler._executor.carry_out = lambda *_: None
         before = reconciler.takes_clients
         await reconciler._do(EnableWrites(1), log.state)
+        reconciler._decide(ProbeResult(1), log.state, Circumstances(confirmed=True))  # a late answer
         opened = reconciler.takes_clients
         reconciler._decide(ProbeResult(1, state=MySQLState.DOWN), log.state, Circumstances(confirmed=True))
         return [before, opened, reconciler.takes_clients]
