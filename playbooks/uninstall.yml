@@ -25,6 +25,7 @@
     named: "{{ uninstall_primary | default('none' if some_hosts else '') }}"  # none: the primary stays in the cluster
     chosen: "{{ named if '0' not in read_only_values else '' }}"
     is_primary: "{{ not in_group and (read_only[inventory_hostname] == '0' or inventory_hostname == chosen) }}"
+    leave_vip: [/opt/raftctl/raftctl, controller, leave-vip, --config, "{{ raftctl_directory }}/controller.yaml"]
     option_directories: [/etc/mysql/mysql.conf.d, /etc/mysql/conf.d, /etc/my.cnf.d]
   tasks:
     - name: Check the confirmation
@@ -74,8 +75,6 @@
       ansible.builtin.command:
         argv: "{{ leave_vip + (['--take'] if is_primary else []) }}"
         removes: "{{ raftctl_directory }}/state/vip.json"
-      vars:
-        leave_vip: [/opt/raftctl/raftctl, controller, leave-vip, --config, "{{ raftctl_directory }}/controller.yaml"]
       register: left_vip
       failed_when: left_vip is failed and left_vip.rc | default(0) != 2  # 2: an earlier run has deleted raftctl
       when: named != 'none' and (is_primary or read_only[inventory_hostname] == '0')
@@ -95,6 +94,7 @@
       no_log: "{{ 'password' in mysql_login }}"
       register: read_only_now
       changed_when: false
+      check_mode: false
       when: has_mysql
 
     - name: Check that there was no failover before all controllers had stopped
@@ -102,6 +102,28 @@
         that: is_primary or in_group or read_only_now.stdout | default('') != '0'
         fail_msg: "{{ inventory_hostname }} has become the primary in the meantime: run this playbook again"
         quiet: true
+
+    - name: Leave the virtual IP on a primary that the group has elected in the meantime
+      ansible.builtin.command:
+        argv: "{{ leave_vip + ['--take'] }}"
+        removes: "{{ raftctl_directory }}/state/vip.json"
+      vars:
+        values_now: "{{ ansible_play_hosts_all | map('extract', hostvars, 'read_only_now') | map(attribute='stdout', default='') }}"
+      register: moved_vip
+      failed_when: moved_vip is failed and moved_vip.rc | default(0) != 2
+      when:
+        - in_group and named != 'none'
+        - read_only[inventory_hostname] == '1' and read_only_now.stdout | default('') == '0'
+        - values_now | select('eq', '0') | list | length == 1
+
+    # This run or an earlier one may have left it there before a failover.
+    - name: Remove the virtual IP from the replicas
+      ansible.builtin.command:
+        argv: [/opt/raftctl/raftctl, controller, release-vip, --config, "{{ raftctl_directory }}/controller.yaml"]
+        removes: "{{ raftctl_directory }}/state/vip.json"
+      register: released_vip
+      failed_when: released_vip is failed and released_vip.rc | default(0) != 2
+      when: not is_primary and read_only_now.stdout | default('') == '1'
 
     # A host that raftctl 1.0.0 has set up has no record of the earlier values.
     - name: Look for MySQL's earlier settings

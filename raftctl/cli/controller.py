@@ -131,6 +131,16 @@ def leave_vip(
         typer.echo(vip.address)
 
 
+@app.command("release-vip", hidden=True)
+def release_vip(config: Config) -> None:
+    """Remove the virtual IP from this host. The controller and the watchdog must be stopped."""
+    from raftctl.controller.vip.files import VipFiles
+    from raftctl.controller.vip.holder import release_for_good
+    from raftctl.member_files.config import load
+
+    release_for_good(VipFiles(load(config).directory))
+
+
 @app.command("pre-stop")
 def pre_stop(
     config: Config,

@@ -69,7 +69,8 @@ def is_valid(address: str, interface: str) -> bool:
 class Assigned(NamedTuple):
     """An address that an interface has. `seconds`: the rest of its lifetime, None if it has no end.
 
-    `is_secondary` (IPv4): the interface had another address of the same subnet first. `peer`: as the kernel has it."""
+    `is_secondary` (IPv4): the interface had another address of the same subnet first.
+    `peer`, `label`: as the kernel has them."""
 
     ifindex: int
     address: Prefixed
@@ -77,6 +78,7 @@ class Assigned(NamedTuple):
     is_secondary: bool = False
     is_tentative: bool = False
     peer: bytes = b""
+    label: bytes = b""
 
 
 def neighbours_of(vip: Vip, assigned: Sequence[Assigned]) -> list[Assigned]:
@@ -95,6 +97,17 @@ def as_assigned(vip: Vip, index: int, assigned: Sequence[Assigned]) -> tuple[Pre
     if not near or vip.address.network in near:
         return vip.address, not near
     return ipaddress.ip_interface(vip.ip), False
+
+
+def is_ahead_of_host(one: Assigned, assigned: Sequence[Assigned], seconds: int) -> bool:
+    """Whether the VIP `one` is the source of the host's connections only because it was on the interface first.
+
+    An address that lasts no longer than its `seconds` may be another cluster's VIP: the two would swap for ever."""
+    return not one.is_secondary and any(
+        other.is_secondary and (other.seconds is None or other.seconds > seconds)
+        for other in assigned
+        if (other.ifindex, other.address.network) == (one.ifindex, one.address.network)
+    )
 
 
 # --- when ---------------------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ _LINK: Final = struct.Struct("=BxHiII")  # struct ifinfomsg: family, type, index
 _ADDRESS: Final = struct.Struct("=BBBBI")  # struct ifaddrmsg: family, prefix length, flags, scope, index
 _LIFETIMES: Final = struct.Struct("=II8x")  # struct ifa_cacheinfo: preferred, valid
 _HARDWARE, _NAME, _PER_FAMILY = 1, 3, 26  # IFLA_...
-_PEER, _LOCAL, _CACHE_INFO, _FLAGS = 1, 2, 6, 8  # IFA_...
+_PEER, _LOCAL, _LABEL, _CACHE_INFO, _FLAGS = 1, 2, 3, 6, 8  # IFA_...
 _SECONDARY, _NO_DAD, _TENTATIVE, _NO_PREFIX_ROUTE = 0x1, 0x2, 0x40, 0x200  # IFA_F_...
 _UP, _NO_ARP, _CARRIER = 0x1, 0x80, 0x10000  # IFF_...
 _ETHERNET: Final = 1  # ARPHRD_ETHER
@@ -74,8 +74,9 @@ def assigned(like: IPAddress) -> list[Assigned]:
         address = ipaddress.ip_interface((given.get(_LOCAL) or given[_PEER], length))
         valid = _LIFETIMES.unpack(given[_CACHE_INFO])[1] if _CACHE_INFO in given else _FOREVER
         seconds = None if valid == _FOREVER else valid
+        is_secondary, is_tentative = bool(flags & _SECONDARY), bool(flags & _TENTATIVE)
         found.append(
-            Assigned(index, address, seconds, bool(flags & _SECONDARY), bool(flags & _TENTATIVE), given[_PEER])
+            Assigned(index, address, seconds, is_secondary, is_tentative, given[_PEER], given.get(_LABEL, b""))
         )
     return found
 
@@ -88,6 +89,7 @@ def put(one: Assigned, *, with_route: bool) -> None:
     valid = _FOREVER if one.seconds is None else one.seconds
     if one.address.version == 4:
         more = netlink.attribute(_CACHE_INFO, _LIFETIMES.pack(valid, valid))
+        more += netlink.attribute(_LABEL, one.label) if one.label else b""
     else:  # the subnet's route would get the address's lifetime
         more = netlink.attribute(_FLAGS, struct.pack("=I", _NO_DAD | (0 if with_route else _NO_PREFIX_ROUTE)))
         more += netlink.attribute(_CACHE_INFO, _LIFETIMES.pack(0, valid))
@@ -102,6 +104,17 @@ def remove(one: Assigned) -> None:
     except OSError as error:
         if error.errno not in (errno.EADDRNOTAVAIL, errno.ENODEV):
             raise
+
+
+def make_secondary(one: Assigned) -> None:
+    """Put the primary IPv4 address of a subnet behind the others. Linux can do that only by adding it anew.
+
+    Meanwhile the interface has it as a /32, so its connections and the routes that name it as their source stay."""
+    alone = Assigned(one.ifindex, ipaddress.ip_interface(one.address.ip), one.seconds)
+    put(alone, with_route=False)
+    remove(one)
+    put(one, with_route=False)
+    remove(alone)
 
 
 def spare_secondaries(one: Assigned) -> None:

@@ -92,6 +92,8 @@ class Holder:
         seconds, is_new = rules.lifetime(claim), step is not Step.RENEW
         for one in _own(vip, assigned):  # first: nothing that can fail below may cost the address
             _renew(vip, one, assigned, seconds)
+            if rules.is_ahead_of_host(one, assigned, seconds):
+                addresses.make_secondary(one._replace(seconds=seconds))
         if not claim.is_open:
             self.is_held = True
             return TEND_SECONDS
@@ -154,6 +156,18 @@ def leave_for_good(files: VipFiles, *, take: bool) -> Vip | None:
     except OSError as error:
         raise HostError(f"cannot leave the VIP {vip.address} on this host: {error.strerror or error}") from None
     return vip
+
+
+def release_for_good(files: VipFiles) -> None:
+    """Remove the address, even if it was left here for good. Call this after the units stop. Raises HostError."""
+    if (note := files.note()) is None:
+        return
+    try:
+        _reset_connections(note.vip)
+        for one in _own(note.vip, addresses.assigned(note.vip.ip)):
+            addresses.remove(one)
+    except OSError as error:
+        raise HostError(f"cannot remove the VIP {note.vip.address} from this host: {error.strerror or error}") from None
 
 
 def _make_permanent(vip: Vip) -> None:

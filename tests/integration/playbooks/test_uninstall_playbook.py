@@ -25,7 +25,7 @@ HOSTS = {
 }
 
 
-def play(directory: Path, *, read_only: int, limit: str = "all", **more: str) -> subprocess.CompletedProcess[str]:
+def play(directory: Path, *, read_only: int, limit: str = "all", **more: object) -> subprocess.CompletedProcess[str]:
     """Play it on hosts whose mysqlds all have this value of `read_only`. `more`: variables from the command line."""
     (directory / "mysql").write_text(f"#!/bin/sh\ncat > /dev/null\necho {read_only}\n")
     (directory / "mysql").chmod(0o755)
@@ -61,6 +61,19 @@ def removed_options(said: str, host: str) -> set[str]:
     return set(re.findall(r"(?m)^-(\w+) = ", diff))
 
 
+def vip_commands(said: str) -> list[tuple[str, str]]:
+    return re.findall(r'\[(\S+)\] => .*"cmd": \[.*?"(leave|release)-vip"', said)
+
+
+def test_the_vip_follows_an_election_during_the_run(tmp_path: Path) -> None:
+    mysql = tmp_path / "elected"
+    mysql.write_text('#!/bin/sh\ncat > /dev/null\n[ -e "$0.asked" ] && echo 0 || echo 1\ntouch "$0.asked"\n')
+    mysql.chmod(0o755)
+    done = play(tmp_path, read_only=1, limit="group", uninstall_primary="group", mysql_command=[str(mysql)])
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert vip_commands(done.stdout) == [("group", "leave")]
+
+
 def test_the_primary_accepts_writes_after_a_restart(said: str) -> None:
     assert removed_options(said, "semi-sync") == {"super_read_only", "read_only", "skip_replica_start"}
 
@@ -86,6 +99,7 @@ def test_it_refuses_if_no_server_would_accept_writes(tmp_path: Path) -> None:
 def test_a_person_can_choose_the_server_that_accepts_writes(tmp_path: Path) -> None:
     done = play(tmp_path, read_only=1, uninstall_primary="semi-sync")
     assert done.returncode == 0, done.stdout + done.stderr
+    assert vip_commands(done.stdout) == [("semi-sync", "leave"), ("group", "release")]
     assert removed_options(done.stdout, "semi-sync") == {"super_read_only", "read_only", "skip_replica_start"}
 
 

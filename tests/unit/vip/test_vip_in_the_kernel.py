@@ -15,7 +15,7 @@ import pytest
 
 from raftctl.cluster.vip import Claim, Vip, parse_address
 from raftctl.controller.vip.files import Note, VipFiles
-from raftctl.controller.vip.holder import Holder, leave_for_good
+from raftctl.controller.vip.holder import Holder, leave_for_good, release_for_good
 from raftctl.hosts import neighbours
 from raftctl.hosts.vip_survey import obstacles, survey
 from raftctl.mysql.client import Endpoint
@@ -134,6 +134,41 @@ def test_the_primary_address_of_a_subnet_takes_no_other_one_with_it(lan):
         Path(f"/proc/sys/net/ipv4/conf/{where}/promote_secondaries").write_text("0")
     assert lan.tend(V4, GONE) is None
     assert OWN[4] in entries(lan.host)
+
+
+@pytest.mark.parametrize(("lifetime", "source"), [("forever", OWN[4]), ("3600", OWN[4]), ("60", str(V4.ip))])
+def test_it_steps_behind_the_hosts_address_but_not_behind_another_vip(lan, lifetime, source):
+    ip(lan.host, "-4 address flush dev eth0")
+    ip(lan.host, f"address add {V4.address} dev eth0 label eth0:1")
+    ip(lan.host, f"address add {OWN[4]}/24 dev eth0 valid_lft {lifetime} preferred_lft {lifetime}")
+    for route in ("default", f"198.51.100.0/24 src {OWN[4]}", f"203.0.113.0/24 src {V4.ip}"):
+        ip(lan.host, f"route add {route} via {PEER[4]}")
+    routes = ip(lan.host, f"route show via {PEER[4]}")
+    with contextlib.ExitStack() as closing:
+        client = lan.connect(V4, closing)
+        for _ in range(2):
+            after = lan.tend(V4, OPEN)
+            assert (after["prefixlen"], after["label"], source_for(PEER[4])) == (24, "eth0:1", source)
+            assert after["valid_life_time"] <= 60
+        assert ip(lan.host, f"route show via {PEER[4]}") == routes
+        assert ip(lan.host, "-4 address").count(str(V4.ip)) == 1
+        client.sendall(b"?")
+        lan.connect(V4, closing)
+        assert select.select([client], [], [], 0)[0] == []
+
+
+@both_versions
+def test_an_address_left_for_good_can_be_taken_back(lan, vip):
+    release_for_good(lan.files)  # the cluster has no VIP
+    lan.files.write_note(Note(vip, is_group=False, is_holder=False))
+    assert leave_for_good(lan.files, take=True) == vip
+    with contextlib.ExitStack() as closing:
+        client = lan.connect(vip, closing)
+        for _ in range(2):
+            release_for_good(lan.files)
+            assert {str(vip.ip), *OWN.values()} & entries(lan.host).keys() == set(OWN.values())
+        with pytest.raises(ConnectionResetError):
+            client.recv(1)
 
 
 @both_versions
