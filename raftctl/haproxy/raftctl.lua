@@ -103,7 +103,22 @@ local function route(cluster)
   cluster.has_primary = is_open
 end
 
+-- A controller's confirmed epoch falls only if the cluster was bootstrapped anew. Earlier epochs then prove nothing.
+local function notice_new_cluster(cluster, member, role)
+  if role.incarnation == 0 then return end
+  if member.confirmed and is_later(member.confirmed, role) then
+    cluster.latest = role
+    for _, other in ipairs(cluster.members) do
+      local claim = other.claim
+      if claim and is_later(claim, role) then claim.incarnation, claim.epoch = role.incarnation, role.epoch end
+      other.confirmed = nil
+    end
+  end
+  member.confirmed = role
+end
+
 local function heard(cluster, member, role)
+  notice_new_cluster(cluster, member, role)
   if not member.answers then core.Info(("raftctl: the controller of %s answers"):format(member.name)) end
   cluster.heard_at, member.answers, member.silent_since, member.problem = now(), true, nil, nil
   member.role, member.tag, member.is_stalled = role, role.tag, role.primary == "stalled"

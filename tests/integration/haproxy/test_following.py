@@ -164,6 +164,21 @@ def test_a_group_elects_in_the_same_epoch_while_the_old_controller_is_dead(scene
     scene.waiting_client()  # and does not return to the old one
 
 
+def test_a_new_bootstrap_begins_the_epochs_again(scene: Scene) -> None:
+    old, new, _ = scene.members
+    for member in (old, new):
+        member.say(epoch=7)
+        scene.let_ask(member)
+    client = scene.client_of(old)
+    scene.kill_controller(old)
+    new.say(incarnation=0, epoch=0, elected="")
+    scene.let_ask(new)
+    assert works(client)
+    scene.promote(new, 1)
+    assert heard(client) == ""
+    scene.client_of(new)
+
+
 def test_a_stalled_primary_keeps_its_connections(scene: Scene) -> None:
     primary = scene.members[0]
     client = scene.client_of(primary)
