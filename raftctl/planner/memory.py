@@ -20,6 +20,7 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.actions import (
     GOALS,
     Action,
+    CaughtUp,
     CheckAccounts,
     EnableWrites,
     Fence,
@@ -119,6 +120,7 @@ class Memory:
         self._lock_wait = False  # the last action timed out waiting for a lock
         self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
         self._is_starting = False
+        self._has_caught_up = False  # since the last probe
         self._accounts_at = self._epoch_at = now
         self._opened_at = float("-inf")
         self._pace = Pace()
@@ -141,8 +143,9 @@ class Memory:
 
         The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
         self.proofs = self.proofs.in_session(probe.session)
-        if known.forgot and not self.report.forgot:  # a failed fsync can cause this while mysqld runs
+        if known.forgot and (self._has_caught_up or not self.report.forgot):  # an fsync can fail while mysqld runs
             self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
+        self._has_caught_up = False
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
             self._epoch_at = now
@@ -354,6 +357,7 @@ class Memory:
         self._backoff.ends(action, None)
         self.proofs = self.proofs.done(action, epoch, answer)
         self._group.done(action)
+        self._has_caught_up |= isinstance(action, CaughtUp)
         if isinstance(action, FlushPendingAcks):
             self._commits.acks_flushed(now)
             self._slow_group.acks_flushed(now)

@@ -36,8 +36,9 @@ class UnsyncedRelayLog:
     def __init__(self, directory: Path, *, boot: str) -> None:
         self._directory = directory
         self._boot = boot
-        self._changing = threading.Lock()
+        self._changing = threading.RLock()
         self._mark = unsynced_mark.load(directory)
+        self._forgot_again = False
 
     @property
     def is_marked(self) -> bool:
@@ -69,8 +70,13 @@ class UnsyncedRelayLog:
             self._remove()
 
     def caught_up(self) -> None:
-        """Record that mysqld has again all that it may have acknowledged. Raises OSError."""
-        self._set_boot(self._boot)
+        """Record that mysqld has again all that it may have acknowledged. Raises OSError.
+
+        If a sync has failed while it was catching up, `forgot` stays, and the planner begins again."""
+        with self._changing:
+            if not self._forgot_again:
+                self._set_boot(self._boot)
+            self._forgot_again = False
 
     async def keep_synced(self, observation: Callable[[], MySQLObservation | None]) -> None:
         """Sync the relay log every SYNC_SECONDS, unless it is known that nothing has arrived."""
@@ -107,7 +113,9 @@ class UnsyncedRelayLog:
             yield
         except MySQLError as error:
             if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO:
-                self._set_boot("")
+                with self._changing:
+                    self._forgot_again = self.forgot
+                    self._set_boot("")
             raise
 
     def _set_boot(self, boot: str) -> None:

@@ -99,6 +99,20 @@ def test_a_failed_sync_keeps_the_mark(server, relay_syncs, code, forgot):
     assert (log.is_marked, log.forgot, forgets(server, "first")) == (True, forgot, forgot)
 
 
+@pytest.mark.parametrize(("boot", "errors", "again"), [("first", 1, False), ("first", 2, True), ("second", 1, True)])
+def test_a_failed_sync_voids_the_catching_up_that_is_under_way(server, relay_syncs, boot, errors, again):
+    begun(server)
+    log = begun(server, boot)
+    for _ in range(errors):
+        relay_syncs.append(OSError(errno.EIO, os.strerror(errno.EIO)))
+        with pytest.raises(MySQLError):
+            log.end(server, timeout=10)
+    log.caught_up()
+    assert (log.forgot, forgets(server, boot)) == (again, again)
+    log.caught_up()
+    assert not log.forgot
+
+
 def test_a_damaged_mark_counts_as_forgotten(server):
     (server.directory / unsynced_mark.FILE).write_bytes(b"\0\0")
     assert forgets(server, "first")

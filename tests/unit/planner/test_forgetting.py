@@ -112,6 +112,18 @@ def test_it_is_not_rebuilt_for_what_it_has_discarded():
     )
 
 
+def test_it_begins_again_if_a_sync_has_failed_while_it_caught_up():
+    memory, probe = Memory("db2", 0.0), ProbeResult(1, a_replica(relay_log_synced=False))
+    known = Circumstances(confirmed=True, **FORGOT)
+    memory.observed(MEMORY, probe, known, 0.0)
+    for now in (1.0, 3.0):
+        memory.done(do.AskPrimary("db1"), 1, now, gtids("A:1-100"))
+        memory.done(do.DiscardRelayLog(), 1, now)
+        assert do.CaughtUp() in memory.observed(MEMORY, probe, known, now).actions
+        memory.done(do.CaughtUp(), 1, now)
+        assert memory.observed(MEMORY, probe, known, now + 1).actions == (do.StopReceiver(),)
+
+
 def test_a_failed_sync_makes_it_replace_its_relay_log_again():
     memory, probe = Memory("db2", 0.0), ProbeResult(1, a_replica(relay_log_synced=False))
     memory.observed(MEMORY, probe, Circumstances(confirmed=True, unsynced=True), 0.0)
