@@ -1,4 +1,4 @@
-"""Check the clock offsets and the free disk space that were measured on the hosts. No I/O.
+"""Check the clock offsets, the free disk space and the kernels, as measured on the hosts. No I/O.
 
 raftctl's decisions do not depend on wall-clock time. But wrong clocks make history, logs and replication
 lag misleading. A host also rejects new certificates if it is over a day behind the operator's machine."""
@@ -35,6 +35,13 @@ def check_hosts(facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
             yield _disk(name, space, is_new=found.config is None)
         if found.config is None:
             yield from _space_for_copy(name, found, *largest)
+
+
+def check_failsafe(found: HostFacts) -> Iterator[Finding]:
+    """Check that the kernel of a semi-sync data host can give the failsafe its proof (rule R14)."""
+    if found.measures is not None and not found.measures.has_tcp_diag:
+        what = "its kernel does not list TCP connections, so a primary here stops writes when most controllers are down"
+        yield warning(found.name, "kernel", what, "run `modprobe tcp_diag`, or use a kernel with CONFIG_INET_TCP_DIAG")
 
 
 def _clock(host: str, clock: ClockOffset, median: ClockOffset) -> Finding:

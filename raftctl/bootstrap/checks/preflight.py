@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.hook_programs import check_hooks
-from raftctl.bootstrap.checks.host_checks import check_hosts
+from raftctl.bootstrap.checks.host_checks import check_failsafe, check_hosts
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found
 from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
 from raftctl.bootstrap.checks.server_checks import check_server, server_of
@@ -45,6 +45,8 @@ def check_cluster(
         findings += _host(host, facts[host.name], secrets, repairs=repairs)
     findings += _servers(cluster, facts, repairs=repairs, members=members)
     findings += check_hosts({host.name: facts[host.name] for host in cluster.hosts})
+    if cluster.engine is Engine.SEMI_SYNC:
+        findings += [one for host in cluster.hosts if host.has_mysql for one in check_failsafe(facts[host.name])]
     findings += [warning(cluster.name, "inventory", text, "see `raftctl inventory`") for text in cluster.warnings]
     if even := even_number(len(cluster.hosts)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.bootstrap.checks import measure as measuring
 from raftctl.bootstrap.checks.finding import Finding, Severity
-from raftctl.bootstrap.checks.host_checks import check_hosts, size
+from raftctl.bootstrap.checks.host_checks import check_failsafe, check_hosts, size
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.measure import ClockOffset, FreeSpace, Measures, measure
 from raftctl.hosts.local import LocalHost
@@ -93,6 +94,17 @@ def test_an_empty_server_needs_space_for_the_copy() -> None:
 def test_a_failed_measurement_is_a_warning() -> None:
     (finding,) = check_hosts({"db1": HostFacts(name="db1", measures_error="cannot run python3")})
     assert (finding.severity, finding.what) == (Severity.WARN, "cannot run python3")
+
+
+def test_a_kernel_without_tcp_diag_is_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+    def findings() -> list[tuple[str, Severity]]:
+        found = HostFacts(name="db1", measures=measure(LocalHost("db1"), []))
+        return [(finding.check, finding.severity) for finding in check_failsafe(found)]
+
+    assert findings() == []
+    # The kernel answers for a protocol that does not exist as it does for TCP without its module.
+    monkeypatch.setattr(measuring, "_MEASURE", measuring._MEASURE.replace("socket.IPPROTO_TCP", "253"))
+    assert findings() == [("kernel", Severity.WARN)]
 
 
 def test_space_is_measured_even_for_a_missing_directory(tmp_path: Path) -> None:
