@@ -33,6 +33,7 @@ class FailsafeKeeper:
         self._failsafe = Failsafe(context.endpoint, terms_file)
         self.has_inherited = terms_file.exists()  # this member was the primary when the last process ended
         self._agreed: list[Terms | None] = []  # what this process has written; empty at first
+        self._uuids: dict[str, str] = {}  # a replica goes on receiving while its controller cannot observe it
         self._is_told = False
         self._changed = context.log.watch()
 
@@ -62,10 +63,12 @@ class FailsafeKeeper:
         state = self._context.log.state
         if not self._is_current():
             return
+        if state.primary != self._context.me:
+            self._uuids = {}
         reports = self._context.reports() if state.primary == self._context.me else {}
-        uuids = {name: report.observation.server_uuid for name, report in reports.items() if report.observation}
-        terms = terms_for(state, self._context.me, uuids)
-        unheard = set(state.sync_set) - {*state.locked, *uuids}
+        self._uuids |= {name: report.observation.server_uuid for name, report in reports.items() if report.observation}
+        terms = terms_for(state, self._context.me, self._uuids)
+        unheard = set(state.sync_set) - {*state.locked, *self._uuids}
         if self._agreed == [terms] or (terms is not None and unheard and self.has_inherited):
             return  # the last process knew the UUIDs of members whose controllers are still down
         try:
