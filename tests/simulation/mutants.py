@@ -1,7 +1,7 @@
 """Break each rule of Raft on purpose: the simulation or a test must notice.
 
 `python -m tests.simulation.mutants [NAME...]` copies the package, breaks one rule at a time and prints who noticed: the
-first seed of RAFT_SEEDS (a range) and the first test that fail.
+first test that fails, or else the first seed of RAFT_SEEDS (a range). For the mutants in NAME, it always tries both.
 """
 
 from __future__ import annotations
@@ -314,8 +314,8 @@ POWER_CUT = (
 
 
 def break_rule(mutant: Mutant, copy: Path) -> None:
-    shutil.copytree(ROOT / "raftctl", copy / "raftctl", ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copytree(ROOT / "tests", copy / "tests", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(ROOT / "raftctl", copy / "raftctl")  # with the bytecode: only the broken module is compiled anew
+    shutil.copytree(ROOT / "tests", copy / "tests")
     shutil.copy(ROOT / "pyproject.toml", copy)
     path = copy / "raftctl" / mutant.module
     text = path.read_text()
@@ -326,7 +326,7 @@ def break_rule(mutant: Mutant, copy: Path) -> None:
 
 def run(copy: Path, *arguments: str) -> str:
     """Return the last line of output if the run fails, "" if it passes."""
-    environment = {**os.environ, "PYTHONPATH": str(copy), "PYTHONDONTWRITEBYTECODE": "1"}
+    environment = {**os.environ, "PYTHONPATH": str(copy)}
     command = [sys.executable, "-m", *arguments]
     try:
         done = subprocess.run(
@@ -364,7 +364,9 @@ def main() -> int:
         with tempfile.TemporaryDirectory(prefix="raft-mutant-") as folder:
             copy = Path(folder)
             break_rule(mutant, copy)
-            simulation, tests = noticed_by_simulation(copy), noticed_by_tests(copy, mutant)
+            tests = noticed_by_tests(copy, mutant)
+            is_needed = bool(sys.argv[1:]) or tests in ("", UNFINISHED)
+            simulation = noticed_by_simulation(copy) if is_needed else "not needed"
             print(f"| {mutant.name} | {simulation[:80] or UNFINISHED} | {tests or UNFINISHED} |", flush=True)
             if {simulation, tests} <= {"", UNFINISHED}:
                 unnoticed.append(mutant.name)
