@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from raftctl.bootstrap.checks.startup import printed_options, replace_file
@@ -12,7 +13,7 @@ from raftctl.bootstrap.formation import refuse_writes
 from raftctl.bootstrap.harmless import harmless_among
 from raftctl.bootstrap.install.mysqld_options import overridden
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
-from raftctl.client.mysql_login import CALL_SECONDS, log_in
+from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import reach, services_of
@@ -323,7 +324,7 @@ class ServerChange:
             self._restore_files(lambda file: file.path != self.plan.option_file)
         with self.connect() as conn:
             by_hand.persist(conn, {name: self.before.persisted[name] for name in self.plan.unpersist})
-            by_hand.drop_own_accounts(conn, but=self._accounts)
+            despite_brief_locks(self._login, partial(by_hand.drop_own_accounts, but=self._accounts))
             if has_own_plugins:
                 by_hand.set_plugins(conn, self.before.plugins, registered=self._registered)
 
