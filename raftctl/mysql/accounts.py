@@ -365,14 +365,16 @@ def changing_accounts(conn: Connection, *, hurry: bool = False) -> Iterator[Chan
     `hurry`: a failover must not take longer, so a new primary goes without the gate if its commits wait for replicas.
     An administrator's write then blocks the end of the change until a replica acknowledges it."""
     with contextlib.ExitStack() as stack:
-        gate = None
-        if conn.scalar(_IS_CLOSED) and not (hurry and conn.scalar(_IS_SOURCE)):
+        # Ask only once. Another session's gate turns super_read_only off for a moment, and a second answer could
+        # lead to a change without any gate.
+        gate, is_closed = None, bool(conn.scalar(_IS_CLOSED))
+        if is_closed and not (hurry and conn.scalar(_IS_SOURCE)):
             try:
                 gate = stack.enter_context(write_gate(conn))
             except MySQLError as error:
                 if error.code not in _NO_MORE_SESSIONS:  # only the DBA's account has such limits, during bootstrap
                     raise
-        stack.enter_context(_unlogged(conn) if gate else unlogged_and_writable(conn))
+        stack.enter_context(_unlogged(conn) if gate or not is_closed else unlogged_and_writable(conn))
         yield gate or conn
 
 

@@ -129,21 +129,22 @@ class WriteGate:
             self._await(self.blocker, _FOR_GLOBAL_LOCK, blocking)
             self._await_alone("GLOBAL", "INTENTION_EXCLUSIVE", "a long statement of the applier")
             closing = threads.submit(self.closer.execute, f"SET GLOBAL super_read_only = OFF, {CLOSE}", timeout=timeout)
-            self._await(self.closer, _FOR_GLOBAL_LOCK, closing)
+            # Without `blocker`, a late `closer` would open the server for a moment.
+            self._await(self.closer, _FOR_GLOBAL_LOCK, closing, seconds=self.closer.timeout)
             return closing
         finally:
             self._cancel(self.blocker, blocking)
             if self.blocker.is_open:
                 self.blocker.execute("UNLOCK TABLES")
 
-    def _await(self, session: Connection, state: str, running: Future[int]) -> None:
+    def _await(self, session: Connection, state: str, running: Future[int], *, seconds: float = _QUEUE_SECONDS) -> None:
         """Wait until the statement `running` of `session` waits in `state`, or has ended. Raises its error."""
 
         def has_arrived() -> bool:
             return running.done() or self.holder.scalar(_STATE, (session.thread_id,)) == state
 
         try:
-            self.holder.wait_until(state, has_arrived, _QUEUE_SECONDS)
+            self.holder.wait_until(state, has_arrived, seconds)
         except NotVerified:
             raise self._blocked("a lock, such as that of a backup,") from None
         if running.done():

@@ -46,6 +46,22 @@ def test_root_never_writes_while_accounts_change(closed: MySQLMember) -> None:
     assert executed(closed) == before
 
 
+def test_the_gate_of_another_session_leads_to_no_change_without_a_gate(closed: MySQLMember, monkeypatch) -> None:
+    """That gate turns super_read_only off just while this session asks."""
+    with closed.admin() as admin, closed.root() as other:
+        other.execute("SET GLOBAL super_read_only = OFF")
+        ask = admin.scalar
+
+        def ask_and_close(*arguments, **options):
+            answer = ask(*arguments, **options)
+            other.execute("SET GLOBAL super_read_only = ON")
+            return answer
+
+        monkeypatch.setattr(admin, "scalar", ask_and_close)
+        with accounts.changing_accounts(admin):
+            assert other.scalar("SELECT @@GLOBAL.super_read_only") == 1
+
+
 def test_root_cannot_block_a_new_primary_that_has_no_replica_yet(closed: MySQLMember) -> None:
     """Its write would wait for a replica, and the replica for its account."""
     users = accounts.remote_users({"db1": "", "db9": ""})
