@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+from pathlib import Path
 
 import pytest
 
@@ -33,6 +34,18 @@ def own(stage: Stage, member: str) -> Connection:
 def dba(stage: Stage, member: str) -> Connection:
     root = dataclasses.replace(stage.own_endpoint(member), user="root", password=Secret(""))
     return connect(root, connect_timeout=10.0, timeout=30.0)
+
+
+def test_a_rebuild_works_after_a_power_cut_has_left_the_files_of_an_earlier_one(stage: Stage) -> None:
+    replica = roles(stage)[1]
+    with dba(stage, replica) as conn:
+        datadir = Path(conn.scalar("SELECT @@GLOBAL.datadir"))
+    for name in ("ibdata1", "mysql.ibd", "undo_001"):
+        (datadir / f"{name}.#clone_save").write_bytes(b"from before the earlier CLONE")
+    rebuilt = stage.raftctl("member", "rebuild", replica, "--yes", timeout=90)
+    assert rebuilt.returncode == 0, (rebuilt.stderr, stage.story())
+    stage.wait_healthy()
+    assert list(datadir.glob("*.#clone*")) == []
 
 
 def test_a_prepared_xa_transaction_survives_a_rebuild_a_switchover_and_a_failover(stage: Stage) -> None:

@@ -36,7 +36,7 @@ from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
 from raftctl.migrations.old_names import GATE_OPEN
-from raftctl.mysql import persisted, unacknowledged
+from raftctl.mysql import clone_leftovers, persisted, unacknowledged
 from raftctl.mysql.binlog import BinlogError, Unreadable, open_binlog
 from raftctl.mysql.files import ServerFiles
 from raftctl.planner.pre_start import Start, Wait
@@ -79,6 +79,7 @@ class PreStartCheck:
     def _check(self, files: ServerFiles) -> None:
         with unacknowledged.held_down(files):
             self._remove_persisted(files)
+            self._remove_clone_leftovers(files)
             mark = self._directory / protocol.NEW_UUID
             rebuilt = clone_mark.count_start(self._directory)
             if mark.exists():
@@ -102,6 +103,13 @@ class PreStartCheck:
                 self._print(f"must start read-only and without replication: removed the persisted {', '.join(names)}")
         except (OSError, ValueError) as error:  # `_starts_read_only` then tells the controller
             self._print(f"may have persisted settings that are unsafe: {error}")
+
+    def _remove_clone_leftovers(self, files: ServerFiles) -> None:
+        try:
+            if paths := clone_leftovers.remove_stale(files):
+                self._print(f"cannot start with the files of an earlier CLONE: removed {', '.join(paths)}")
+        except OSError as error:
+            self._print(f"may have files of an earlier CLONE: {error}")
 
     def _ask(self, files: ServerFiles) -> None:
         while not self._is_open():

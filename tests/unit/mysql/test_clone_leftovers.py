@@ -1,0 +1,25 @@
+"""Only a saved file from before the last CLONE is removed."""
+
+import os
+
+from raftctl.mysql.clone_leftovers import remove_stale
+from raftctl.mysql.files import ServerFiles
+
+
+def test_a_saved_file_goes_only_if_mysql_could_not_start_with_it(tmp_path):
+    data, undo = tmp_path / "data", tmp_path / "undo"
+    (data / "#clone").mkdir(parents=True)
+    undo.mkdir()
+    files = ServerFiles(str(data), "", "", os.geteuid())
+    stale = [data / "ibdata1.#clone_save", undo / "undo_001.#clone_save"]
+    kept = [data / "ibdata1", data / "ibdata1.#clone", undo / "undo_001", undo / "undo_001.#clone"]
+    kept += [data / "mysql.ibd.#clone", data / "mysql.ibd.#clone_save"]  # a start was interrupted between two renames
+    kept += [data / "ib_buffer_pool", data / "ib_buffer_pool.#clone_save"]  # needed to roll back
+    for path in stale + kept:
+        path.touch()
+    assert remove_stale(files) == []
+
+    (data / "#clone/#replace_files").write_bytes(b"./ibdata1\n./mysql.ibd\nib_buffer_pool\n\0\0\0")
+    (data / "#clone/#old_files").write_text(f"{undo}/undo_001\n./ibdata1\n")
+    assert remove_stale(files) == [str(path) for path in stale]
+    assert [path.exists() for path in stale + kept] == [False] * len(stale) + [True] * len(kept)
