@@ -36,8 +36,12 @@ from raftctl.mysql.sessions import WATCHER, kill
 
 _QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
 _STATE: Final = "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID = %s"
-_OWNERS: Final = """SELECT COUNT(DISTINCT OWNER_THREAD_ID) FROM performance_schema.metadata_locks
-WHERE OBJECT_TYPE = %s AND LOCK_TYPE = %s AND LOCK_STATUS = 'GRANTED'"""
+_OTHERS: Final = """SELECT COUNT(*) FROM performance_schema.metadata_locks
+WHERE OBJECT_TYPE = %s AND LOCK_TYPE = %s AND LOCK_STATUS = %s
+AND OWNER_THREAD_ID NOT IN (SELECT THREAD_ID FROM performance_schema.threads WHERE PROCESSLIST_ID IN (%s, %s, %s))"""
+_BACKUP: Final = ("BACKUP LOCK", "SHARED", "GRANTED")
+_WRITER: Final = ("GLOBAL", "INTENTION_EXCLUSIVE", "GRANTED")
+_WOKEN_WRITER: Final = ("GLOBAL", "INTENTION_EXCLUSIVE", "PENDING")
 _FOR_BACKUP_LOCK: Final = "Waiting for backup lock"
 _FOR_GLOBAL_LOCK: Final = "Waiting for global read lock"
 _FOR_TABLE_LOCK: Final = "Waiting for table metadata lock"
@@ -90,7 +94,7 @@ class WriteGate:
     @contextlib.contextmanager
     def for_plugins(self) -> Iterator[None]:
         """Let `conn` alone write in the `with` block, and only to mysql.plugin. Raises LockWaitTimeout as `execute`."""
-        self._await_alone("BACKUP LOCK", "SHARED", "a backup", own=0)
+        self._await_no_other(_BACKUP, "a backup")
         self.spare.execute("LOCK TABLES mysql.plugin READ")
         with _ended_if_idle(self.conn), ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
             locking = threads.submit(self.conn.execute, "LOCK TABLES mysql.plugin WRITE")
@@ -108,7 +112,7 @@ class WriteGate:
 
     def _park(self, session: Connection, running: Future[int]) -> None:
         self._await(session, _FOR_BACKUP_LOCK, running)
-        self._await_alone("BACKUP LOCK", "SHARED", "a backup")
+        self._await_no_other(_BACKUP, "a backup")
 
     def _start_behind_placeholder(self, threads: ThreadPoolExecutor, start: Callable[[], Future[int]]) -> Future[int]:
         placeholder = threads.submit(self.spare.execute, "DROP USER IF EXISTS raftctl_placeholder@nowhere")
@@ -124,10 +128,14 @@ class WriteGate:
 
     def _open(self, threads: ThreadPoolExecutor, *, timeout: float | None = None) -> Future[int]:
         """Turn super_read_only off behind the global read lock. Return the statement that turns it on again."""
+        # A writer that queued during the last change has the lock now, but shows as pending until its thread runs.
+        # Behind `blocker`, it could not be told from one that really waits.
+        self._await_no_other(_WOKEN_WRITER, "a global read lock")
         blocking = threads.submit(self.blocker.execute, "FLUSH TABLES WITH READ LOCK")
         try:
             self._await(self.blocker, _FOR_GLOBAL_LOCK, blocking)
-            self._await_alone("GLOBAL", "INTENTION_EXCLUSIVE", "a long statement of the applier")
+            self._await_no_other(_WRITER, "a long statement of the applier")
+            self._await(self.blocker, _FOR_GLOBAL_LOCK, blocking)  # it may have timed out meanwhile
             closing = threads.submit(self.closer.execute, f"SET GLOBAL super_read_only = OFF, {CLOSE}", timeout=timeout)
             # Without `blocker`, a late `closer` would open the server for a moment.
             self._await(self.closer, _FOR_GLOBAL_LOCK, closing, seconds=self.closer.timeout)
@@ -150,10 +158,11 @@ class WriteGate:
         if running.done():
             running.result()
 
-    def _await_alone(self, lock: str, kind: str, other: str, *, own: int = 1) -> None:
-        """Wait until only `own` sessions of the gate hold this metadata lock. `other` says who else may hold it."""
+    def _await_no_other(self, lock: tuple[str, str, str], other: str) -> None:
+        """Wait until no session outside the gate has this metadata lock. `other` says who may be in the way."""
+        own = (self.conn.thread_id, self.holder.thread_id, self.spare.thread_id)
         try:
-            self.holder.wait_until(lock, lambda: self.holder.scalar(_OWNERS, (lock, kind)) <= own, _QUEUE_SECONDS)
+            self.holder.wait_until(other, lambda: not self.holder.scalar(_OTHERS, (*lock, *own)), _QUEUE_SECONDS)
         except NotVerified:
             raise self._blocked(other) from None
 

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import pytest
 
+from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, by_hand, group_clients, semisync
 from raftctl.mysql.client import connect
-from raftctl.mysql.errors import LockWaitTimeout
+from raftctl.mysql.errors import LockWaitTimeout, ReadOnly
+from raftctl.mysql.write_gate import WriteGate
 from raftctl.secret import Secret
+from tests.support.frozen_thread import frozen
 from tests.support.mysql_members import PASSWORD, MySQLMember, executed, start_members
 from tests.support.mysqld import MySQLFactory
 from tests.support.root_job import RootJob
+from tests.support.waiting import wait_until
 
 READ_ONLY = 1290
+CHANGE = "ALTER USER IF EXISTS nobody@localhost ACCOUNT LOCK"
 
 
 @pytest.fixture
@@ -60,6 +67,50 @@ def test_the_gate_of_another_session_leads_to_no_change_without_a_gate(closed: M
         monkeypatch.setattr(admin, "scalar", ask_and_close)
         with accounts.changing_accounts(admin):
             assert other.scalar("SELECT @@GLOBAL.super_read_only") == 1
+
+
+@pytest.mark.parametrize("delay", ["no processor", "a table lock"])
+def test_a_write_from_the_last_change_does_not_pass_during_the_next(closed: MySQLMember, monkeypatch, delay) -> None:
+    """Root's INSERT begins while the first change has super_read_only off. It then has the global lock, but is late.
+
+    Without a processor, its lock still shows as pending. Behind a table lock, it outlasts the second change."""
+    before, real_open = executed(closed), WriteGate._open
+    with ThreadPoolExecutor(1) as pool, closed.admin() as admin, closed.root() as root, closed.root() as other:
+        root.execute("SET SESSION transaction_read_only = DEFAULT")
+        thread = "SELECT {} FROM performance_schema.threads WHERE PROCESSLIST_ID = " + str(root.thread_id)
+        late, writes = contextlib.ExitStack(), []
+
+        def open_gate(gate, *arguments, **options):
+            closing = real_open(gate, *arguments, **options)
+            if writes:
+                late.close()
+                return closing
+            writes.append(pool.submit(root.execute, "INSERT INTO t.t (v) VALUES (1)"))
+            state = thread.format("PROCESSLIST_STATE")
+            wait_until(lambda: other.scalar(state) == "Waiting for global read lock", what="root to queue")
+            if delay == "no processor":
+                late.enter_context(frozen(other.scalar(thread.format("THREAD_OS_ID"))))
+            else:
+                other.execute("LOCK TABLES t.t READ")
+                late.callback(other.execute, "UNLOCK TABLES")
+            return closing
+
+        monkeypatch.setattr(WriteGate, "_open", open_gate)
+        with late, accounts.changing_accounts(admin) as change:
+            change.execute(CHANGE)
+            if delay == "a table lock":
+                real_park = WriteGate._park
+
+                def park_and_give_up(gate, session, running):
+                    real_park(gate, session, running)
+                    gate._cancel(session, running)  # as its lock_wait_timeout does
+
+                monkeypatch.setattr(WriteGate, "_park", park_and_give_up)
+            with pytest.raises(MySQLError) as refusal:
+                change.execute(CHANGE)
+        assert isinstance(writes[0].exception(), ReadOnly)
+        assert isinstance(refusal.value, LockWaitTimeout)
+    assert executed(closed) == before
 
 
 def test_root_cannot_block_a_new_primary_that_has_no_replica_yet(closed: MySQLMember) -> None:
