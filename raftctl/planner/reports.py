@@ -26,6 +26,17 @@ class _Kept(msgspec.Struct):
     earlier: MemberReport | None = None
     shut_out_since: float | None = None
     fenced_since: float = 0.0
+    started: float = 0.0  # when this process of the controller first reported
+    brief_lives: int = 0
+
+
+def _life(kept: _Kept | None, report: MemberReport, now: float, *, brief: float) -> tuple[float, int]:
+    """Return `started` and `brief_lives` after `report`. Each process numbers its reports from 1."""
+    if kept is None:
+        return now, 0
+    if 0 < report.seq <= kept.report.seq:
+        return now, kept.brief_lives + 1 if kept.at - kept.started < brief else 0
+    return kept.started, kept.brief_lives if now - kept.started < brief else 0
 
 
 class ReportBook:
@@ -51,8 +62,9 @@ class ReportBook:
             self._note_executed(report, now)
         shut_out = self._shut_out_since(report, state, now)
         fenced_since = kept.fenced_since if kept and kept.report.fenced_epoch == report.fenced_epoch else now
+        life = _life(kept, report, now, brief=state.settings.silence_deadline)
         self._kept[report.member] = _Kept(
-            report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out, fenced_since
+            report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out, fenced_since, *life
         )
 
     def _note_executed(self, report: MemberReport, now: float) -> None:
@@ -130,6 +142,7 @@ class ReportBook:
                     hung_up_seconds=hung_up.get(name),
                     shut_out_seconds=0.0 if kept.shut_out_since is None else kept.at - kept.shut_out_since,
                     fenced_seconds=now - kept.fenced_since,
+                    brief_lives=kept.brief_lives,
                     first=kept.first,
                     earlier=kept.earlier,
                     executed_long_ago=self.executed_long_ago(name),

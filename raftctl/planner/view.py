@@ -28,6 +28,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
         None if the member is connected. Also None if the leader closed the connection.
     `shut_out_seconds`: how long the member has tried in vain to connect to a primary that works.
     `fenced_seconds`: how long its reports have named the same `fenced_epoch`.
+    `brief_lives`: how many processes of its controller in a row have ended right after their start.
     `first`: the first report after the last change in `report.version`, `report.locked` or `report.source_acks`.
         It tells which transactions the member had at that moment.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet.
@@ -40,6 +41,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     hung_up_seconds: float | None = None
     shut_out_seconds: float = 0.0
     fenced_seconds: float = float("inf")
+    brief_lives: int = 0
     first: MemberReport | None = None
     earlier: MemberReport | None = None
     executed_long_ago: GTIDSet = GTIDSet()

@@ -197,7 +197,7 @@ def a_report(
     word = mysql or (MySQLState.PRIMARY if is_primary else MySQLState.REPLICA)
     report = MemberReport(
         member=member,
-        seq=1,
+        seq=0,
         version=state.version,
         epoch=state.epoch,
         fenced_epoch=state.epoch if fenced else 0,

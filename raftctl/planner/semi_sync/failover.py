@@ -25,6 +25,7 @@ from raftctl.planner.semi_sync.diagnosis import (
     hearing,
     infeasible,
     is_far_behind,
+    keeps_crashing,
     silence_seconds,
 )
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
@@ -72,7 +73,8 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     if diagnosis.cause is Cause.WRITES_LOST or not witnesses:
         return None
     heard = f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
-    silence = min(silence_seconds(view, state.primary), _replicas_heard_seconds(state, view))
+    absent = float("inf") if keeps_crashing(view, state.primary) else silence_seconds(view, state.primary)
+    silence = min(absent, _replicas_heard_seconds(state, view))
     if diagnosis.cause is Cause.HOST_SILENT and silence < LEASE_MARGIN * state.settings.lease_ttl:
         why = f"{heard}; failover waits some seconds for the controller to restart"
         return Refusal(Reason.STILL_HEARD, why, state.primary)

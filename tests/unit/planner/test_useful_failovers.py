@@ -54,6 +54,32 @@ def test_the_failed_primary_is_not_promoted_again_just_because_it_reports_first(
     assert choose(state, a_view(state, reports=reports, version_seconds=6.0)).target == "db1"
 
 
+def after_lives(state, lives, *, crashing=("db1",)):
+    """Each process of a controller in `crashing` reports for the given seconds. The next one starts a second later."""
+    book, now, hears = ReportBook(-60.0), 0.0, a_replica(channel=a_channel(heard_seconds=0.1))
+    for seconds in lives:
+        for second in range(seconds + 1):
+            now += 1
+            for name in state.sync_set:
+                seq = second + 1 if name in crashing else int(now)
+                book.add(a_report(name, state=state, seen=None if name == "db1" else hears, seq=seq), state, now)
+    return consider_failover(state, book.view(now=now, version_since=-60.0, failover_since=-1e9, hung_up={}))
+
+
+def test_a_primary_whose_controller_keeps_crashing_is_replaced():
+    assert after_lives(a_state(), [10, 0, 1, 0, 0]).cause is Cause.HOST_SILENT
+
+
+@pytest.mark.parametrize("lives", [[10, 0, 0, 0], [10, 0, 0, 3, 0, 0], [10, 0, 0, 0, 3], [5, 5, 5, 5, 5]])
+def test_a_controller_that_restarts_but_works_causes_no_failover(lives):
+    assert after_lives(a_state(), lives) is None
+
+
+def test_a_crash_loop_causes_no_failover_that_would_stop_writes():
+    assert after_lives(ONE_REPLICA, [10, 0, 0, 0, 0]) is None
+    assert after_lives(a_state(), [10, 0, 0, 0, 0], crashing=("db1", "db2", "db3")) is None
+
+
 def after_connecting_in_vain(state, *, seconds, error=2003, who=("db2", "db3"), hears=True, primary_from=0):
     book = ReportBook(-60.0)
     for now in range(seconds + 1):
