@@ -15,6 +15,7 @@ UP_STATES = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.JOININ
 
 CAUGHT_UP_SECONDS = 1.0  # a replica has nearly caught up if it holds what the primary had this long ago
 BEHIND_SECONDS = 30.0  # waiting for a member with more lag counts as a stop of writes
+CRASH_LOOP_LIVES = 3  # a controller that ends this often right after its start is as good as dead
 LAG_SECONDS_MAX = 5.0  # a replica with more lag should not take over: writes would wait until it has caught up
 
 
@@ -95,6 +96,11 @@ class ClusterView(msgspec.Struct, frozen=True):
         hangs = report.mysql is not None and report.mysql.state is MySQLState.UNRESPONSIVE
         text = disk_stall(report) or f"mysqld of {member} {'does not answer' if hangs else 'is down'}"
         return Refusal(Reason.MYSQLD_DOWN, text, member)
+
+    def keeps_crashing(self, member: str) -> bool:
+        """Whether the member's controller is in a crash loop. It reports at each start, so it hardly seems silent."""
+        seen = self.members.get(member)
+        return seen is not None and seen.brief_lives >= CRASH_LOOP_LIVES
 
     def silent(self, state: ClusterState, member: str) -> bool:
         """Whether no report from `member` has arrived for `silence_deadline` seconds."""

@@ -19,7 +19,6 @@ from raftctl.planner.view import ClusterView, disk_stall
 
 SHUT_OUT_SECONDS = GRACE_SECONDS - 1  # shorter, so that these replicas are still in the sync set
 RESTART_SECONDS = 30.0  # a mysqld that crashed or is restarted usually answers again within this time
-CRASH_LOOP_LIVES = 3  # a controller that ends this often right after its start is as good as dead
 HUNG_UP_SECONDS = 0.3  # after a network error, controllers reconnect within this time
 TOGETHER_SECONDS = 2.5  # mysqld and its controller may end at slightly different times
 # A mysqld counts as frozen if it neither answers nor sends heartbeats for this fraction of the election timeout.
@@ -40,22 +39,6 @@ def diagnose(state: ClusterState, view: ClusterView, member: str) -> Diagnosis |
     """Return why `member` counts as failed, None if it does not.
 
     `member` is the primary. During a switchover, it is the previous primary."""
-    found = _by_reports(state, view, member)
-    if found is None and keeps_crashing(view, member):
-        # Writes go on by the failsafe. So a failover is worth its pause only if they can go on afterwards.
-        replicas = [m for m in state.sync_set if m != member and view.up(state, m) and not keeps_crashing(view, m)]
-        if replicas and can_commit(state, replicas):
-            return Diagnosis(Cause.HOST_SILENT, f"{member}'s controller ends again and again right after its start")
-    return found
-
-
-def keeps_crashing(view: ClusterView, member: str) -> bool:
-    """Whether the member's controller is in a crash loop. It reports at each start, so it is never silent for long."""
-    seen = view.members.get(member)
-    return seen is not None and seen.brief_lives >= CRASH_LOOP_LIVES
-
-
-def _by_reports(state: ClusterState, view: ClusterView, member: str) -> Diagnosis | None:
     report = view.report(state, member)
     if report is None:
         if view.silent(state, member):

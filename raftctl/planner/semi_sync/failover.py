@@ -25,7 +25,6 @@ from raftctl.planner.semi_sync.diagnosis import (
     hearing,
     infeasible,
     is_far_behind,
-    keeps_crashing,
     silence_seconds,
 )
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
@@ -43,7 +42,7 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
     """Begin a failover if the primary is lost and a replica can take over.
 
     None: the primary is healthy."""
-    diagnosis = diagnose(state, view, state.primary)
+    diagnosis = diagnose(state, view, state.primary) or _crash_loop(state, view)
     if diagnosis is None:
         return None
     if state.paused is not None:
@@ -54,6 +53,17 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
     if held and held.reason is Reason.PRIMARY_ALONE and diagnosis.cause is Cause.WRITES_LOST:
         return Refusal(Reason.NO_TARGET, f"{diagnosis.why}{choose_data(state)}", state.primary)
     return held or BeginFailover(based_on=state.version, cause=diagnosis.cause, why=diagnosis.why)
+
+
+def _crash_loop(state: ClusterState, view: ClusterView) -> Diagnosis | None:
+    """The primary's controller keeps crashing, and has just ended again.
+
+    Writes go on by the failsafe. So a failover is worth its pause only if they can go on afterwards."""
+    if not view.keeps_crashing(state.primary) or view.members[state.primary].hung_up_seconds is None:
+        return None
+    others = [m for m in _could_go_on(state, view) if not view.keeps_crashing(m)]
+    why = f"{state.primary}'s controller ends again and again right after its start"
+    return Diagnosis(Cause.HOST_SILENT, why) if others and can_commit(state, others) else None
 
 
 def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
@@ -73,9 +83,9 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     if diagnosis.cause is Cause.WRITES_LOST or not witnesses:
         return None
     heard = f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
-    absent = float("inf") if keeps_crashing(view, state.primary) else silence_seconds(view, state.primary)
-    silence = min(absent, _replicas_heard_seconds(state, view))
-    if diagnosis.cause is Cause.HOST_SILENT and silence < LEASE_MARGIN * state.settings.lease_ttl:
+    silence = min(silence_seconds(view, state.primary), _replicas_heard_seconds(state, view))
+    may_return = silence < LEASE_MARGIN * state.settings.lease_ttl and not _crash_loop(state, view)
+    if diagnosis.cause is Cause.HOST_SILENT and may_return:
         why = f"{heard}; failover waits some seconds for the controller to restart"
         return Refusal(Reason.STILL_HEARD, why, state.primary)
     left = state.settings.failover_cooldown - view.failover_seconds
@@ -194,7 +204,7 @@ def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport])
     refusals = eligibility(state, view, pool)
     eligible = [m for m, refusal in refusals.items() if refusal is None]
     # Promote a damaged member only if no other one has everything: that is better than losing a write.
-    flawed = {m: (bool(pool[m].damage), bool(pool[m].fitness.missing_rows)) for m in eligible}
+    flawed = {m: (bool(pool[m].damage), bool(pool[m].fitness.missing_rows), view.keeps_crashing(m)) for m in eligible}
     chosen = min(eligible, key=lambda m: (*flawed[m], *_preference(state, m)), default="")
     return chosen, [r for r in refusals.values() if r]
 

@@ -96,7 +96,7 @@ def request_failover(
         text = f"{target} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return [Refusal(Reason.NOT_IN_SYNC_SET, text, target)]
     diagnosis = diagnose(state, view, state.primary)
-    if diagnosis is None and _serves(state, view):
+    if diagnosis is None and _serves(state, view) and not view.keeps_crashing(state.primary):
         return [Refusal(Reason.PRIMARY_HEALTHY, f"{state.primary} is healthy: use `raftctl switchover`", state.primary)]
     if refusal := infeasible(state, view):
         return [refusal]
@@ -127,6 +127,8 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
     report = view.up(state, member)
     if report is None:
         return view.why_not_up(state, member)
+    if view.keeps_crashing(member):
+        return Refusal(Reason.NOT_REPORTING, f"{member}'s controller keeps crashing", member)
     if report.errant:
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
     if said := report.damage:

@@ -54,30 +54,46 @@ def test_the_failed_primary_is_not_promoted_again_just_because_it_reports_first(
     assert choose(state, a_view(state, reports=reports, version_seconds=6.0)).target == "db1"
 
 
-def after_lives(state, lives, *, crashing=("db1",)):
-    """Each process of a controller in `crashing` reports for the given seconds. The next one starts a second later."""
-    book, now, hears = ReportBook(-60.0), 0.0, a_replica(channel=a_channel(heard_seconds=0.1))
-    for seconds in lives:
-        for second in range(seconds + 1):
-            now += 1
-            for name in state.sync_set:
-                seq = second + 1 if name in crashing else int(now)
+def views_during(state, lives, *, crashing=("db1",), gap=1):
+    """Each process of the controllers in `crashing` reports for the given seconds. The next starts after `gap`."""
+    book, hears = ReportBook(-60.0), a_replica(channel=a_channel(heard_seconds=0.1))
+    seconds = [second for number, life in enumerate(lives) for second in [*[None] * gap * bool(number), *range(life)]]
+    for now, second in enumerate([*range(1, 9), None, *seconds], start=1):
+        for name in state.sync_set:
+            if name not in crashing or second is not None:
+                seq = second + 1 if name in crashing else now
                 book.add(a_report(name, state=state, seen=None if name == "db1" else hears, seq=seq), state, now)
-    return consider_failover(state, book.view(now=now, version_since=-60.0, failover_since=-1e9, hung_up={}))
+        away = dict.fromkeys(crashing, 0.1) if second is None else {}
+        yield book.view(now=now, version_since=-60.0, failover_since=-1e9, hung_up=away)
 
 
-def test_a_primary_whose_controller_keeps_crashing_is_replaced():
-    assert after_lives(a_state(), [10, 0, 1, 0, 0]).cause is Cause.HOST_SILENT
+def failovers_during(state, lives, **how):
+    decided = [consider_failover(state, view) for view in views_during(state, lives, **how)]
+    return {one.cause for one in decided if isinstance(one, BeginFailover)}
 
 
-@pytest.mark.parametrize("lives", [[10, 0, 0, 0], [10, 0, 0, 3, 0, 0], [10, 0, 0, 0, 3], [5, 5, 5, 5, 5]])
+@pytest.mark.parametrize("gap", [1, 3])
+def test_a_primary_whose_controller_keeps_crashing_is_replaced(gap):
+    assert failovers_during(a_state(), [1, 2, 1, 1, 1], gap=gap) == {Cause.HOST_SILENT}
+
+
+@pytest.mark.parametrize("lives", [[1, 1, 1, 5], [1, 1, 4, 1, 1, 1], [5, 5, 5, 5, 5]])
 def test_a_controller_that_restarts_but_works_causes_no_failover(lives):
-    assert after_lives(a_state(), lives) is None
+    assert not failovers_during(a_state(), lives)
 
 
-def test_a_crash_loop_causes_no_failover_that_would_stop_writes():
-    assert after_lives(ONE_REPLICA, [10, 0, 0, 0, 0]) is None
-    assert after_lives(a_state(), [10, 0, 0, 0, 0], crashing=("db1", "db2", "db3")) is None
+@pytest.mark.parametrize("gap", [1, 3])
+@pytest.mark.parametrize(("state", "crashing"), [(ONE_REPLICA, ("db1",)), (a_state(), ("db1", "db3"))])
+def test_a_crash_loop_causes_no_failover_that_would_stop_writes(state, crashing, gap):
+    assert not failovers_during(state, [1] * 6, crashing=crashing, gap=gap)
+
+
+def test_a_member_whose_controller_keeps_crashing_is_promoted_last():
+    state = a_change(Phase.FAILOVER)
+    view = a_view(state, reports=[a_report(name, state=state, fenced=True) for name in ("db2", "db3")], missing=["db1"])
+    crashing = msgspec.structs.replace(view.members["db2"], brief_lives=3)
+    assert choose(state, view).target == "db2"
+    assert choose(state, msgspec.structs.replace(view, members=view.members | {"db2": crashing})).target == "db3"
 
 
 def after_connecting_in_vain(state, *, seconds, error=2003, who=("db2", "db3"), hears=True, primary_from=0):
