@@ -36,18 +36,6 @@ def dba(stage: Stage, member: str) -> Connection:
     return connect(root, connect_timeout=10.0, timeout=30.0)
 
 
-def test_a_rebuild_works_after_a_power_cut_has_left_the_files_of_an_earlier_one(stage: Stage) -> None:
-    replica = roles(stage)[1]
-    with dba(stage, replica) as conn:
-        datadir = Path(conn.scalar("SELECT @@GLOBAL.datadir"))
-    for name in ("ibdata1", "mysql.ibd", "undo_001"):
-        (datadir / f"{name}.#clone_save").write_bytes(b"from before the earlier CLONE")
-    rebuilt = stage.raftctl("member", "rebuild", replica, "--yes", timeout=90)
-    assert rebuilt.returncode == 0, (rebuilt.stderr, stage.story())
-    stage.wait_healthy()
-    assert list(datadir.glob("*.#clone*")) == []
-
-
 def test_a_prepared_xa_transaction_survives_a_rebuild_a_switchover_and_a_failover(stage: Stage) -> None:
     primary, replica = roles(stage)
     xid = "X'00ff27', 'branch', 7"
@@ -155,3 +143,15 @@ def test_a_mysqld_starts_read_only_although_it_ended_with_the_opposite_persisted
     found = wait_until(sources, what="mysqld to answer", timeout=60)
     assert [name for name, source in found.items() if source == "PERSISTED"] == ["max_connections"]
     stage.wait_healthy()
+
+
+def test_a_rebuild_works_after_a_power_cut_has_left_the_files_of_an_earlier_one(stage: Stage) -> None:
+    replica = roles(stage)[1]
+    with dba(stage, replica) as conn:
+        datadir = Path(conn.scalar("SELECT @@GLOBAL.datadir"))
+    for name in ("ibdata1", "mysql.ibd", "undo_001"):
+        (datadir / f"{name}.#clone_save").write_bytes(b"from before the earlier CLONE")
+    rebuilt = stage.raftctl("member", "rebuild", replica, "--yes", timeout=90)
+    assert rebuilt.returncode == 0, (rebuilt.stderr, stage.story())
+    stage.wait_healthy()
+    assert list(datadir.glob("*.#clone*")) == []
