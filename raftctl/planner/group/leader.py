@@ -121,6 +121,8 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
 def _finish_switchover(state: ClusterState, view: ClusterView, elected: str) -> Verdict:
     if elected and elected != state.previous_primary:
         return _follow(state, elected)
+    if view.silent(state, state.target):  # only its controller asks the group for the change
+        return Verdict(AbortSwitchover(based_on=state.version, why=f"{state.target}'s controller does not report"))
     if view.waited_seconds > SWITCHOVER_SECONDS:
         why = f"the group has not made {state.target} its primary within {SWITCHOVER_SECONDS:g} s"
         return Verdict(AbortSwitchover(based_on=state.version, why=why))

@@ -69,6 +69,13 @@ def reasons(found: object) -> list[Reason]:
     return [refusal.reason for refusal in found]
 
 
+@pytest.mark.parametrize(("age", "command"), [(0.0, type(None)), (3.0, c.AbortSwitchover)])
+def test_a_switchover_ends_when_the_targets_controller_is_gone(age: float, command: type) -> None:
+    state = a_change(Phase.SWITCHOVER, engine=Engine.GROUP, target="db2")
+    view = a_view(state, reports=reports(state), ages={"db2": age}, version_seconds=3.0)
+    assert isinstance(RULES.decide(state, view).command, command)
+
+
 def test_a_switchover_goes_to_a_member_that_is_online() -> None:
     plan = plan_request(STATE, HEALTHY, SwitchoverRequest(by="ann"))
     assert isinstance(plan, RequestPlan)
