@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from raftctl.cli.render import Cell, Column, table
+from raftctl.client.wording import entry_member, entry_why
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
 
@@ -26,7 +27,6 @@ _COLUMNS = (
 )
 _BEGINS = (Event.BEGIN_FAILOVER, Event.BEGIN_SWITCHOVER, Event.STOP_WRITES)
 _STEPS = (Event.PROMOTE, Event.OPENED, Event.REJOINED, Event.FIRST_WRITE, Event.COMPLETE_PROMOTION)
-_TOLD_WITH_DETAIL = (Event.CHANGE_SETTINGS, Event.SET_MEMBER)  # only `detail` says what was changed
 
 
 class TimedEntry(HistoryEntry, frozen=True):
@@ -76,19 +76,13 @@ def draw(entries: Sequence[TimedEntry], width: int) -> RenderableType:
 
 
 def _cells(entry: TimedEntry) -> list[Cell]:
-    is_change = entry.before != entry.after or entry.kind == Event.COMPLETE_PROMOTION
     changed = f"{entry.before or '-'} -> {entry.after or '-'}" if entry.before != entry.after else entry.after
     return [
         Cell(entry.kind),
-        Cell(entry.member or (entry.after or entry.before if is_change else "")),
+        Cell(entry_member(entry)),
         Cell(str(entry.epoch)),
         Cell(changed),
         Cell("" if entry.seconds is None else f"{entry.seconds:.3f}s"),
         Cell(entry.by),
-        Cell(_why(entry)),
+        Cell(entry_why(entry)),
     ]
-
-
-def _why(entry: TimedEntry) -> str:
-    details = [f"{name}: {value}" for name, value in entry.detail.items()] if entry.kind in _TOLD_WITH_DETAIL else []
-    return " ".join("; ".join(filter(None, [entry.why, *details])).split()) or Event(entry.kind).meaning

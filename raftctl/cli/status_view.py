@@ -11,10 +11,12 @@ from rich.text import Text
 from rich.tree import Tree
 
 from raftctl.cli.render import Cell, Column, table
+from raftctl.client import wording
+from raftctl.client.wording import count
 from raftctl.cluster.advice import advice
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Engine
-from raftctl.cluster.status_model import MULTI_PRIMARY, ClusterStatus, Health, Issue, IssueCode, MemberRow, MySQLRow
+from raftctl.cluster.status_model import MULTI_PRIMARY, ClusterStatus, Health, MemberRow, MySQLRow
 
 _COLUMNS = (
     Column("MEMBER"),
@@ -40,7 +42,7 @@ _CLUSTERS = (
     Column("PROBLEM", wraps=True),
 )
 
-_STATE_STYLE = {
+_STATE_STYLE: dict[str, str] = {
     MySQLState.PRIMARY: "bold green",
     MySQLState.REPLICA: "green",
     MySQLState.JOINING: "yellow",
@@ -48,6 +50,8 @@ _STATE_STYLE = {
     MySQLState.FENCED: "red",
     MySQLState.UNRESPONSIVE: "red",
     MySQLState.DOWN: "red",
+    wording.UNREACHABLE: "red",
+    wording.NOT_ASKED: "dim",
 }
 _HEALTH_STYLE = {Health.OK: "bold green", Health.DEGRADED: "bold yellow", Health.CRITICAL: "bold red"}
 _ABSENT = Cell("-", "dim")
@@ -64,21 +68,14 @@ def draw(found: Sequence[ClusterStatus], width: int, *, tree: bool = False, wide
 
 
 def _line(status: ClusterStatus) -> list[Cell]:
-    issues = status.issues
-    more = f" (and {len(issues) - 1} more)" if len(issues) > 1 else ""
     return [
         Cell(status.cluster),
         Cell(status.health.value, _HEALTH_STYLE[status.health]),
         Cell(status.primary or ("unknown" if status.unasked else "none")),
-        Cell(_quorum(status)),
+        Cell(wording.quorum_text(status)),
         Cell(str(status.failures_tolerated)),
-        Cell(f"{issues[0].member or ''}: {_short(issues[0])}{more}".removeprefix(": ") if issues else ""),
+        Cell(wording.first_problem(status)),
     ]
-
-
-def _short(issue: Issue) -> str:
-    """Return the issue's text for a table cell. Shortens the long QUORUM_UNKNOWN text."""
-    return "no controller was asked" if issue.code is IssueCode.QUORUM_UNKNOWN else issue.text
 
 
 def _now() -> str:
@@ -98,43 +95,18 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
             step.add_row("  ->", what)
             issues.append(step)
     members = _tree(status) if tree else _table(status, width, wide=wide)
-    saved = [
-        Text(f"{row.name}: removed transactions are saved in {row.mysql.saved}", "dim")
-        for row in status.members
-        if row.mysql is not None and row.mysql.saved
-    ]
+    saved = [Text(text, "dim") for text in wording.saved_transactions(status)]
     outsiders = [
         Text(f"{one.member}: {one} reads its binary log, and is not a member", "dim")
         for one in status.outsiders
         if not any(str(one) in issue.text for issue in status.issues)
     ]
-    notices = [Text(f"{', '.join(one.members)}: {one.text} ({one.requirement})") for one in status.notices]
-    below = [*issues, *notices, *outsiders, *_mixed_versions(status), *_pending_restarts(status), *saved]
+    notices = [Text(text) for text in wording.notices(status)]
+    pending = [Text(text, "yellow") for text in (*wording.mixed_versions(status), *wording.pending_restarts(status))]
+    below = [*issues, *notices, *outsiders, *pending, *saved]
     where = status.durability.acknowledge_from if status.durability.required_acks else None
     note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")
     return Group(summary, note, Text(""), members, *([Text(""), *below] if below else []))
-
-
-def _mixed_versions(status: ClusterStatus) -> list[Text]:
-    """Return a line if the members run different releases. That is no issue: such a cluster still fails over."""
-    names: dict[str, list[str]] = {}
-    for row in status.members:
-        if row.raftctl_version:
-            names.setdefault(row.raftctl_version, []).append(row.name)
-    where = "; ".join(f"{version} on {', '.join(members)}" for version, members in names.items())
-    text = f"mixed versions of raftctl: {where}. To finish the upgrade, run `raftctl bootstrap`"
-    return [Text(text, "yellow")] if len(names) > 1 else []
-
-
-def _pending_restarts(status: ClusterStatus) -> list[Text]:
-    """Return a line for each mysqld that lacks a setting until its next start. The cluster works without it."""
-    lines = []
-    for row in status.members:
-        if row.mysql is not None and row.mysql.restart_pending:
-            when = "after your next switchover" if row.name == status.primary else "when it suits you"
-            text = f"{row.name}: restart pending for {', '.join(row.mysql.restart_pending)}. Restart mysqld {when}"
-            lines.append(Text(text, "yellow"))
-    return lines
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
@@ -162,14 +134,7 @@ def _leaf(row: MemberRow, status: ClusterStatus) -> Text:
     state, lag = _state(row, status), row.mysql.lag_seconds if row.mysql else None
     what = (row.role, "") if row.mysql is None and row.via else (state.text, state.style)
     behind = "" if lag is None else f", {lag:.1f} s behind"
-    return Text.assemble((row.name, "bold"), f"  {_address(row)}  ", what, behind)
-
-
-def _quorum(status: ClusterStatus) -> str:
-    quorum = status.quorum
-    if status.unasked:
-        return "unknown"
-    return f"{quorum.reachable}/{quorum.voters}" + ("" if quorum.ok else " (lost)")
+    return Text.assemble((row.name, "bold"), f"  {wording.member_address(row)}  ", what, behind)
 
 
 def summary_text(status: ClusterStatus) -> str:
@@ -178,7 +143,7 @@ def summary_text(status: ClusterStatus) -> str:
         return "quorum and primary unknown"
     risk = status.at_risk
     parts = [
-        f"quorum {_quorum(status)}",
+        f"quorum {wording.quorum_text(status)}",
         f"primary {status.primary or 'none'}",
         *([f"VIP {status.vip.address} on {status.vip.holder or 'no known host'}"] if status.vip else []),
         *([f"{status.group_mode} mode"] if status.group_mode == MULTI_PRIMARY else []),
@@ -196,11 +161,6 @@ def summary_text(status: ClusterStatus) -> str:
     return ", ".join(parts)
 
 
-def count(number: int, noun: str) -> str:
-    """Format a number with its noun: `1 failure`, `2 failures`."""
-    return f"{number} {noun}" + ("" if number == 1 else "s")
-
-
 def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cell]:
     mysql = row.mysql
     group = mysql.group if mysql else None
@@ -213,7 +173,7 @@ def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cel
         ]
     return [
         Cell(row.name),
-        Cell(_address(row)),
+        Cell(wording.member_address(row)),
         Cell(row.role),
         _state(row, status),
         Cell(row.raft.state or "-", "bold" if row.raft.state == "leader" else ""),
@@ -230,21 +190,9 @@ def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cel
     ]
 
 
-def _address(row: MemberRow) -> str:
-    """Return the address of the member's mysqld, or of its controller for a witness."""
-    return row.mysql.address if row.mysql else row.api
-
-
 def _state(row: MemberRow, status: ClusterStatus) -> Cell:
-    if row.via is None:
-        tried = any((one.code, one.member) == (IssueCode.MEMBER_UNREACHABLE, row.name) for one in status.issues)
-        return Cell("unreachable", "red") if tried else Cell("not asked", "dim")
-    if row.mysql is None or row.mysql.state is None:
-        return _ABSENT
-    state = MySQLState(row.mysql.state)
-    if state is MySQLState.REPLICA and row.mysql.writable and row.mysql.group and row.mysql.group.role == "primary":
-        state = MySQLState.PRIMARY  # in multi-primary mode; the JSON calls only one member so
-    return Cell(state, _STATE_STYLE.get(state, ""))
+    state = wording.member_state(row, status)
+    return _ABSENT if state is None else Cell(state, _STATE_STYLE.get(state, ""))
 
 
 def _semi_sync(mysql: MySQLRow, status: ClusterStatus) -> Cell:

@@ -240,7 +240,7 @@ def status_of_all(options: Selection) -> Callable[[], list[ClusterStatus]]:
     If only one cluster is selected, invalid files raise UsageError instead."""
     found = known_clusters(options)
     tolerated = NoCertificatesError if len(found) == 1 else UsageError
-    clusters = [_open_if_possible(one, options, tolerated) for one in found]
+    clusters = [open_if_possible(one, options, tolerated) for one in found]
 
     def ask(cluster: Cluster | ClusterStatus) -> ClusterStatus:
         if isinstance(cluster, ClusterStatus):
@@ -254,7 +254,7 @@ def status_of_all(options: Selection) -> Callable[[], list[ClusterStatus]]:
     return ask_all
 
 
-def _open_if_possible(
+def open_if_possible(
     inventory: ClusterInventory, options: Selection, tolerated: type[UsageError]
 ) -> Cluster | ClusterStatus:
     """Open the cluster. On a `tolerated` error, return a status that shows the error."""

@@ -1,0 +1,101 @@
+"""Words that the terminal and the web page share, so that both say the same."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
+
+UNREACHABLE: Final = "unreachable"
+NOT_ASKED: Final = "not asked"
+_TOLD_WITH_DETAIL: Final = (Event.CHANGE_SETTINGS, Event.SET_MEMBER)  # only `detail` says what was changed
+
+
+def count(number: int, noun: str) -> str:
+    """Format a number with its noun: `1 failure`, `2 failures`."""
+    return f"{number} {noun}" + ("" if number == 1 else "s")
+
+
+def quorum_text(status: ClusterStatus) -> str:
+    quorum = status.quorum
+    if status.unasked:
+        return "unknown"
+    return f"{quorum.reachable}/{quorum.voters}" + ("" if quorum.ok else " (lost)")
+
+
+def first_problem(status: ClusterStatus) -> str:
+    """Return the worst issue for a list of clusters, "" if there is none."""
+    issues = status.issues
+    more = f" (and {len(issues) - 1} more)" if len(issues) > 1 else ""
+    return f"{issues[0].member or ''}: {_short(issues[0])}{more}".removeprefix(": ") if issues else ""
+
+
+def _short(issue: Issue) -> str:
+    return "no controller was asked" if issue.code is IssueCode.QUORUM_UNKNOWN else issue.text
+
+
+def member_address(row: MemberRow) -> str:
+    """Return the address of the member's mysqld, or of its controller for a witness."""
+    return row.mysql.address if row.mysql else row.api
+
+
+def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
+    """Return UNREACHABLE, NOT_ASKED or a MySQLState. None for a witness that answers."""
+    if row.via is None:
+        tried = any((one.code, one.member) == (IssueCode.MEMBER_UNREACHABLE, row.name) for one in status.issues)
+        return UNREACHABLE if tried else NOT_ASKED
+    if row.mysql is None or row.mysql.state is None:
+        return None
+    state = MySQLState(row.mysql.state)
+    if state is MySQLState.REPLICA and row.mysql.writable and row.mysql.group and row.mysql.group.role == "primary":
+        return MySQLState.PRIMARY  # in multi-primary mode; the JSON calls only one member so
+    return state
+
+
+def notices(status: ClusterStatus) -> list[str]:
+    return [f"{', '.join(one.members)}: {one.text} ({one.requirement})" for one in status.notices]
+
+
+def mixed_versions(status: ClusterStatus) -> list[str]:
+    """Return a line if the members run different releases. That is no issue: such a cluster still fails over."""
+    names: dict[str, list[str]] = {}
+    for row in status.members:
+        if row.raftctl_version:
+            names.setdefault(row.raftctl_version, []).append(row.name)
+    where = "; ".join(f"{version} on {', '.join(members)}" for version, members in names.items())
+    text = f"mixed versions of raftctl: {where}. To finish the upgrade, run `raftctl bootstrap`"
+    return [text] if len(names) > 1 else []
+
+
+def pending_restarts(status: ClusterStatus) -> list[str]:
+    """Return a line for each mysqld that lacks a setting until its next start. The cluster works without it."""
+    lines = []
+    for row in status.members:
+        if row.mysql is not None and row.mysql.restart_pending:
+            when = "after your next switchover" if row.name == status.primary else "when it suits you"
+            lines.append(
+                f"{row.name}: restart pending for {', '.join(row.mysql.restart_pending)}. Restart mysqld {when}"
+            )
+    return lines
+
+
+def saved_transactions(status: ClusterStatus) -> list[str]:
+    return [
+        f"{row.name}: removed transactions are saved in {row.mysql.saved}"
+        for row in status.members
+        if row.mysql is not None and row.mysql.saved
+    ]
+
+
+def entry_member(entry: HistoryEntry) -> str:
+    """Return the member that a history entry is about, "" if it is about the whole cluster."""
+    is_change = entry.before != entry.after or entry.kind == Event.COMPLETE_PROMOTION
+    return entry.member or (entry.after or entry.before if is_change else "")
+
+
+def entry_why(entry: HistoryEntry) -> str:
+    details = [f"{name}: {value}" for name, value in entry.detail.items()] if entry.kind in _TOLD_WITH_DETAIL else []
+    return " ".join("; ".join(filter(None, [entry.why, *details])).split()) or Event(entry.kind).meaning
