@@ -23,6 +23,7 @@ from raftctl.inventory.load import parse_inventory
 
 READING = {
     "status",
+    "web",
     "check",
     "history",
     "logs",

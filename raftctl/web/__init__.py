@@ -1,0 +1,1 @@
+"""`raftctl web`: a read-only status page, served on the operator's machine."""

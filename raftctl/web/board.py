@@ -1,0 +1,203 @@
+"""The data of the page, from the latest answers of all clusters. Nothing here waits for a member."""
+
+from __future__ import annotations
+
+import shlex
+import threading
+import time
+from typing import Final
+
+import msgspec
+
+from raftctl import __version__
+from raftctl.client import wording
+from raftctl.client.lookup import OwnCluster, inventory_file, known_clusters
+from raftctl.client.selection import Selection, Via
+from raftctl.cluster.status_model import ClusterStatus, Health, MemberRow
+from raftctl.inventory.model import ClusterInventory
+from raftctl.planner.explanation import Explanation
+from raftctl.web import summary
+from raftctl.web.poll import Poll, Reading
+from raftctl.web.problems import Problems, problems
+from raftctl.web.since import Look, Since, since
+from raftctl.web.timeline import Item
+from raftctl.web.topology import Node, topology
+from raftctl.web.watch import OVERVIEW_SECONDS, Watch, basis_of, file_stamps, why_no_predictions
+
+STALE_SECONDS: Final = 8.0  # a round with a silent host takes 3 s, and the next one ends 4 s later
+INVENTORY_SECONDS: Final = 2.0
+CHOICE_SECONDS: Final = 3.0  # how long a slow cluster may delay the choice of the worst one
+
+
+class ClusterLine(msgspec.Struct, frozen=True):
+    """One cluster in the list of all. `health` is None until it has answered."""
+
+    name: str
+    health: Health | None = None
+    primary: str = ""
+    quorum: str = ""
+    failures_tolerated: int | None = None
+    problem: str = ""
+    stale: bool = False
+
+
+class HistoryView(msgspec.Struct, frozen=True):
+    """`items` is None if the browser has this `version`. With an `error`, newer entries may be missing."""
+
+    version: str
+    items: list[Item] | None
+    error: str | None
+
+
+class Losses(msgspec.Struct, frozen=True):
+    """What if each member were lost. `error`: why that is not known."""
+
+    members: list[Explanation]
+    error: str | None = None
+
+
+class Shown(msgspec.Struct, frozen=True):
+    """One cluster in full. `flags` make a copied command work on this cluster from any directory."""
+
+    age_seconds: float
+    health: Health
+    since: Since
+    headline: summary.Headline
+    figures: list[summary.Figure]
+    activity: list[str]
+    problems: list[Problems]
+    remarks: list[str]
+    topology: list[Node]
+    members: list[MemberRow]
+    losses: Losses
+    history: HistoryView
+    flags: str
+
+
+class Page(msgspec.Struct, frozen=True):
+    """The answer of `/data`. Only the page's own script reads it, so it may change in any release.
+
+    `cluster`: the one to show, None until the worst is known. `shown`: None until it has answered."""
+
+    now_ms: int
+    clusters: list[ClusterLine]
+    cluster: str | None
+    shown: Shown | None
+    errors: list[str]
+    stale_seconds: float = STALE_SECONDS
+    version: str = __version__
+
+
+class Board:
+    """Watches the clusters of the inventory. Raises UsageError if there is none, or not the one that is named."""
+
+    def __init__(self, options: Selection) -> None:
+        self._path = inventory_file(options)
+        self._stamps = file_stamps([self._path])
+        self._named = options.cluster
+        self._options = Selection(self._path, None, options.timeout, options.via)
+        self._closed = threading.Event()
+        self._watches: dict[str, Watch] = {}
+        self._watch(known_clusters(self._options))
+        if self._named is not None and self._named not in self._watches:
+            known_clusters(options)  # raises the usual error
+        self._inventory: Poll[None] = Poll(self._reload, pause_seconds=INVENTORY_SECONDS, closed=self._closed)
+        self._choose_at: float | None = None
+
+    def close(self) -> None:
+        self._closed.set()
+
+    def page(self, cluster: str, history_version: str) -> Page:
+        """Return the page for `cluster`, or with "" for the one that the page starts with."""
+        watches, errors = self._watches, []
+        if error := self._inventory.latest().error:
+            errors.append(f"The inventory has changed, and cannot be read. The page uses the earlier one: {error}")
+        if cluster and cluster not in watches:
+            errors.append(f"The inventory has no cluster {cluster}.")
+        only = next(iter(watches)) if len(watches) == 1 else None
+        name = next((one for one in (cluster, self._named, only) if one in watches), None)
+        look = watches[name].look.latest() if name else Reading[Look]()
+        lines = [_shown_line(one, look) if one == name else _other_line(one, watch) for one, watch in watches.items()]
+        lines.sort(key=lambda line: -list(Health).index(line.health or Health.OK))
+        shown = None
+        if name and look.value:
+            flags = self._flags(watches[name].inventory)
+            shown = _shown(watches[name], look.value, look.age_seconds, history_version, flags)
+        if look.error:
+            errors.append(f"The status cannot be read: {look.error}")
+        return Page(int(time.time() * 1000), lines, name or self._worst(lines), shown, errors)
+
+    def _worst(self, lines: list[ClusterLine]) -> str | None:
+        self._choose_at = self._choose_at or time.monotonic() + CHOICE_SECONDS
+        is_known = all(line.health for line in lines) or time.monotonic() >= self._choose_at
+        return lines[0].name if lines and is_known else None
+
+    def _flags(self, inventory: ClusterInventory) -> str:
+        flags = [] if isinstance(inventory, OwnCluster) else ["-i", str(self._path.absolute())]
+        flags += ["-c", inventory.name] if len(self._watches) > 1 else []
+        return shlex.join([*flags, *(["--via", Via.SSH] if self._options.via is Via.SSH else [])])
+
+    def _reload(self, _: None) -> None:
+        if (stamps := file_stamps([self._path])) != self._stamps:
+            self._watch(known_clusters(self._options))
+            self._stamps = stamps
+
+    def _watch(self, clusters: list[ClusterInventory]) -> None:
+        kept = {name: watch for name, watch in self._watches.items() if watch.inventory in clusters}
+        self._watches = {one.name: kept.get(one.name) or Watch(one, self._options, self._closed) for one in clusters}
+
+
+def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, flags: str) -> Shown:
+    status, reading = look.status, watch.history.latest()
+    history = reading.value
+    version = history.version if history else ""
+    remarks = (wording.notices, wording.mixed_versions, wording.pending_restarts, wording.saved_transactions)
+    return Shown(
+        age_seconds=age_seconds,
+        health=status.health,
+        since=since(look, history.entries if history else ()),
+        headline=summary.headline(status),
+        figures=summary.figures(status),
+        activity=summary.activity(status),
+        problems=problems(status),
+        remarks=[text for remark in remarks for text in remark(status)],
+        topology=topology(status),
+        members=[_without_gtids(row) for row in status.members],
+        losses=_losses(watch, status),
+        history=HistoryView(version, history.items if history and version != history_version else None, reading.error),
+        flags=flags,
+    )
+
+
+def _without_gtids(row: MemberRow) -> MemberRow:
+    """A GTID set can have a megabyte, and the page shows none."""
+    mysql = row.mysql and msgspec.structs.replace(row.mysql, gtid_executed=None, gtid_received=None)
+    return msgspec.structs.replace(row, mysql=mysql)
+
+
+def _losses(watch: Watch, status: ClusterStatus) -> Losses:
+    """Never show a prediction that was made for another situation."""
+    reading = watch.predictions.latest()
+    if error := why_no_predictions(status) or reading.error:
+        return Losses([], error)
+    found = reading.value
+    is_current = found is not None and found.basis == basis_of(status) and reading.age_seconds < STALE_SECONDS
+    return Losses(found.losses if found and is_current else [])
+
+
+def _shown_line(name: str, look: Reading[Look]) -> ClusterLine:
+    return _line(name, look.value.status if look.value else None, look.error, stale=look.age_seconds > STALE_SECONDS)
+
+
+def _other_line(name: str, watch: Watch) -> ClusterLine:
+    reading = watch.overview.latest()
+    return _line(name, reading.value, reading.error, stale=reading.age_seconds > 2 * OVERVIEW_SECONDS)
+
+
+def _line(name: str, status: ClusterStatus | None, error: str | None, *, stale: bool) -> ClusterLine:
+    if status is None:
+        return ClusterLine(name, problem=error or "")
+    primary = status.primary or ("unknown" if status.phase is None else "none")
+    problem = error or wording.first_problem(status)
+    tolerated = None if status.phase is None else status.failures_tolerated
+    return ClusterLine(name, status.health, primary, wording.quorum_text(status), tolerated, problem, stale)

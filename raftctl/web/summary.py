@@ -1,0 +1,162 @@
+"""The top of the page: whether writes work, the key figures, and what raftctl is doing."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+import msgspec
+
+from raftctl.client.wording import count, quorum_text
+from raftctl.cluster.state import Engine, Phase
+from raftctl.cluster.status_model import ClusterStatus, IssueCode
+
+_HINDER_WRITES: Final = {IssueCode.DISK_FULL, IssueCode.DISK_STALLED, IssueCode.CONNECTIONS_USED_UP}
+_PHASES: Final[dict[str | None, str]] = {
+    Phase.UNINITIALIZED: "Nothing: it waits for the bootstrap.",
+    Phase.PREPARING: "Preparing a switchover. The old primary still accepts writes.",
+    Phase.SWITCHOVER: "Switchover: the old primary stops its writes, and the new one catches up.",
+    Phase.FAILOVER: "Failover: it fences the old primary, then chooses a member that has every acknowledged write.",
+    Phase.PROMOTING: "Promotion: the new primary applies what it has received, then accepts writes.",
+}
+
+
+class Tone(enum.StrEnum):
+    """The colour of a word. The word alone must say the same."""
+
+    PLAIN = "plain"
+    GOOD = "good"
+    WARNING = "warning"
+    BAD = "bad"
+
+
+class Writes(enum.StrEnum):
+    """What an application can expect."""
+
+    WORK = "work"
+    UNGUARDED = "unguarded"  # a member is writable, but there is no quorum, or nobody knows
+    HINDERED = "hindered"
+    WAIT = "wait"
+    STOPPED = "stopped"
+    SPLIT = "split"
+    UNKNOWN = "unknown"
+
+
+class Headline(msgspec.Struct, frozen=True):
+    writes: Writes
+    text: str
+
+
+class Figure(msgspec.Struct, frozen=True):
+    label: str
+    value: str
+    note: str = ""
+    tone: Tone = Tone.PLAIN
+
+
+def headline(status: ClusterStatus) -> Headline:
+    """Say whether writes work. It claims only what a member has reported."""
+    codes = {issue.code for issue in status.issues}
+    writable = [row.name for row in status.members if row.mysql and row.mysql.writable]
+    names = ", ".join(writable)
+    if not any(row.via for row in status.members):
+        what = "answers" if IssueCode.MEMBER_UNREACHABLE in codes else "can be asked"
+        return Headline(Writes.UNKNOWN, f"No member {what} from this machine")
+    if codes & {IssueCode.TWO_WRITABLE, IssueCode.TWO_BRANCHES}:
+        return Headline(Writes.SPLIT, "More than one member may accept writes")
+    if IssueCode.ACKS_SHORT in codes:
+        return Headline(Writes.WAIT, f"Writes wait on {status.primary}: too few replicas acknowledge")
+    if not writable:
+        return _without_writable(status)
+    if not status.quorum.ok:
+        why = "no controller was asked" if status.unasked else "nothing can fail over without a quorum"
+        return Headline(Writes.UNGUARDED, f"{names} {'is' if len(writable) == 1 else 'are'} writable; {why}")
+    if status.primary is None:
+        return Headline(Writes.STOPPED, f"No primary: a {status.phase} is in progress")
+    if status.primary not in writable:
+        return Headline(Writes.SPLIT, f"{names} is writable, but {status.primary} is the primary")
+    if IssueCode.VIP_MISSING in codes:
+        return Headline(Writes.HINDERED, f"{names} is writable, but not at the VIP")
+    if any(issue.code in _HINDER_WRITES and issue.member in writable for issue in status.issues):
+        return Headline(Writes.HINDERED, f"Writes on {names} may wait or fail")
+    return Headline(Writes.WORK, f"{names} accept{'s' if len(writable) == 1 else ''} writes")
+
+
+def _without_writable(status: ClusterStatus) -> Headline:
+    silent = [row.name for row in status.members if row.mysql and not row.via]
+    if status.quorum.ok and status.phase == Phase.UNINITIALIZED:
+        return Headline(Writes.STOPPED, "The cluster is not bootstrapped")
+    if status.quorum.ok and status.primary is None:
+        return Headline(Writes.STOPPED, f"Writes have stopped: a {status.phase} is in progress")
+    if status.primary in silent:
+        return Headline(Writes.UNKNOWN, f"The primary {status.primary} does not answer")
+    if silent and not status.quorum.ok:  # the primary that a minority names may have been replaced
+        return Headline(Writes.UNKNOWN, "No member that answers is writable")
+    return Headline(Writes.STOPPED, "Writes have stopped: no member is writable")
+
+
+def figures(status: ClusterStatus) -> list[Figure]:
+    """Return what the first line of `raftctl status` has."""
+    quorum, is_known = status.quorum, status.phase is not None
+    leader = f"leader {status.leader}" if quorum.ok else f"needs {quorum.required}"
+    missing = Tone.WARNING if quorum.reachable < quorum.voters else Tone.PLAIN
+    found = [
+        Figure("Primary", status.primary or "none", f"epoch {status.epoch}", Tone.PLAIN if status.primary else Tone.BAD)
+        if is_known
+        else Figure("Primary", "unknown"),
+        Figure("Quorum", quorum_text(status), leader, missing if quorum.ok or status.unasked else Tone.BAD),
+        Figure(
+            "Can take",
+            count(status.failures_tolerated, "failure") if is_known else "unknown",
+            tone=Tone.WARNING if is_known and not status.failures_tolerated else Tone.PLAIN,
+        ),
+        _at_risk(status),
+        _failover(status),
+    ]
+    if vip := status.vip:
+        holder = f"on {vip.holder or 'no known host'}"
+        found.append(Figure("VIP", vip.address, holder, Tone.PLAIN if vip.holder else Tone.BAD))
+    return found
+
+
+def _at_risk(status: ClusterStatus) -> Figure:
+    risk = status.at_risk
+    value = "unknown" if risk.transactions is None else count(risk.transactions, "transaction")
+    note = f"{count(risk.waiting_commits, 'commit')} waiting" if risk.waiting_commits else ""
+    return Figure("At risk", value, note, Tone.BAD if risk.transactions else Tone.PLAIN)
+
+
+def _failover(status: ClusterStatus) -> Figure:
+    value = "paused" if status.pause else "automatic" if status.failover_automatic else "manual"
+    if not status.quorum.ok:
+        return Figure("Failover", "unknown") if status.phase is None else Figure("Failover", "no quorum", "", Tone.BAD)
+    durability, note = status.durability, f"{status.group_mode} group"
+    if status.engine != Engine.GROUP:
+        acks = durability.required_acks
+        note = f"{count(acks, 'ack')} from {durability.acknowledge_from}" if acks else "asynchronous"
+    return Figure("Failover", value, note, Tone.PLAIN if value == "automatic" else Tone.WARNING)
+
+
+def activity(status: ClusterStatus) -> list[str]:
+    """Say what raftctl is doing: in the whole cluster, then on each member that has work."""
+    return [_in_the_cluster(status), *(f"{row.name}: {row.note}" for row in status.members if row.note)]
+
+
+def _in_the_cluster(status: ClusterStatus) -> str:
+    quorum = status.quorum
+    if status.unasked:
+        return "Unknown: no controller was asked."
+    if not any(row.via for row in status.members):
+        return "Unknown. The cluster may be well: check this machine's network first."
+    if status.phase is None:
+        return "Unknown: no controller answers. This page shows what MySQL itself says."
+    if not quorum.ok:
+        elects = quorum.reachable >= quorum.required
+        return "The controllers elect a leader." if elects else "Waiting for a quorum. It decides nothing without one."
+    if any(issue.code is IssueCode.HELD_BACK for issue in status.issues):
+        return "Waiting: a failover or another change is held back."
+    if status.phase in _PHASES:
+        return _PHASES[status.phase]
+    if status.pause or status.failover_automatic is False:
+        return f"Watching {status.primary}. Automatic failover is {'paused' if status.pause else 'off'}."
+    return f"Watching {status.primary}. No change of primary is in progress."
