@@ -30,18 +30,21 @@ class Problem(msgspec.Struct, frozen=True):
 
 
 class Problems(msgspec.Struct, frozen=True):
-    """The problems of one member, or with None of the whole cluster."""
+    """The problems below one heading, usually a member's name."""
 
-    member: str | None
+    heading: str
     problems: list[Problem]
 
 
 def problems(status: ClusterStatus) -> list[Problems]:
     """Group the issues by member. The critical ones come first, then the members that are down."""
-    groups: dict[str | None, list[Problem]] = {}
+    groups: dict[str, list[Problem]] = {}
     for issue in sorted(status.issues, key=lambda issue: (not issue.code.critical, issue.code not in _DOWN)):
-        groups.setdefault(issue.member, []).append(_problem(issue, status))
-    return [Problems(member, found) for member, found in groups.items()]
+        if issue.code is IssueCode.SINGLE_POINT_OF_FAILURE:  # its advice is `explain`, which the page shows
+            groups.setdefault("the next failure", []).append(Problem(issue.code, False, [Part(issue.text)], []))
+        else:
+            groups.setdefault(issue.member or "whole cluster", []).append(_problem(issue, status))
+    return [Problems(heading, found) for heading, found in groups.items()]
 
 
 def _problem(issue: Issue, status: ClusterStatus) -> Problem:

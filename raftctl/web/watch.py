@@ -24,7 +24,10 @@ from raftctl.web.timeline import Item, timeline
 
 STATUS_SECONDS: Final = 1.0  # between two rounds, as `status --watch`
 OVERVIEW_SECONDS: Final = 10.0
-PREDICTION_SECONDS: Final = 10.0  # the leader computes them, so they are asked less often unless the status changes
+# The leader computes the predictions, so they are asked less often. After a fault, it needs a moment to call a member
+# silent, so the pause begins short and doubles.
+PREDICTION_SECONDS: Final = 1.0
+PREDICTION_SECONDS_MAX: Final = 10.0
 CHECK_SECONDS: Final = 0.25  # between two looks at whether history or predictions are due; that asks nobody
 RETRY_SECONDS: Final = 2.0
 _OVERVIEWS: Final = threading.BoundedSemaphore(16)  # with more at once, this machine's TLS work causes timeouts
@@ -46,7 +49,8 @@ class Predictions:
     """What the loss of each member would cause. It holds only for a status with this `basis`."""
 
     basis: object
-    due_monotonic: float
+    asked_monotonic: float
+    pause_seconds: float
     losses: list[Explanation]
 
 
@@ -128,12 +132,15 @@ class Watch:
         cluster, status = self._reachable()
         if why := why_no_predictions(status):
             raise NoQuorumError(why)
-        if before is not None and before.basis == basis_of(status) and time.monotonic() < before.due_monotonic:
-            return before
+        pause_seconds = PREDICTION_SECONDS
+        if before is not None and before.basis == basis_of(status):
+            if time.monotonic() < before.asked_monotonic + before.pause_seconds:
+                return before
+            pause_seconds = min(2 * before.pause_seconds, PREDICTION_SECONDS_MAX)
         leader = next(iter(cluster.in_order(status).values()))
         names = sorted((row.name for row in status.members if row.vote != "none"), key=lambda n: n != status.primary)
         losses = [self._get(cluster, leader, f"/v1/explain?member={quote(name)}", Explanation) for name in names]
-        return Predictions(basis_of(status), time.monotonic() + PREDICTION_SECONDS, losses)
+        return Predictions(basis_of(status), time.monotonic(), pause_seconds, losses)
 
     def _reachable(self) -> tuple[Cluster, ClusterStatus]:
         """Return the cluster and its last status. Raises NoQuorumError if no controller answered then."""

@@ -135,7 +135,7 @@ def chromium() -> Iterator[Browser]:
                 [*command, f"--user-data-dir={profile}"], stdin=theirs, stderr=subprocess.DEVNULL
             )
         try:
-            ours.settimeout(SECONDS)
+            ours.settimeout(3 * SECONDS)  # its start takes long on a busy machine
             yield Browser(ours)
         finally:
             ours.close()  # Chromium ends with its pipe

@@ -74,8 +74,9 @@ function draw() {
   const sections = shown
     ? [
       hero(shown, fresh, items),
-      el("div.columns.first", el("div", activity(shown, fresh, items), problems(shown)), topology(shown.topology)),
-      el("div.columns.second", historyCard(shown.history, items, view), losses(shown.losses)),
+      el("div.columns",
+        el("div", activity(shown, fresh, items), problems(shown), historyCard(shown.history, items, view)),
+        el("div", topology(shown.topology), losses(shown.losses))),
       memberTable(shown.members),
     ]
     : el("section.hero.plain", el("div.verdict", el("h1", `Asking ${page.cluster ?? "the clusters"}…`), quiet("Through SSH, this can take up to 45 s.")));

@@ -59,8 +59,8 @@ function problems({ problems: groups, remarks, flags }) {
   const problem = (one) => el("li", { "data-code": one.code },
     el("p.what", sentence(one.text, flags), " ", el("span.code", one.code)),
     one.advice.length > 0 && el("p.advice", sentence(one.advice, flags)));
-  const group = (one) => el(`div.group.${one.problems[0].critical ? "bad" : "warning"}`, { "data-member": one.member },
-    el("h3", one.member ?? "whole cluster"), el("ul", one.problems.map(problem)));
+  const group = (one) => el(`div.group.${one.problems[0].critical ? "bad" : "warning"}`, { "data-member": one.heading },
+    el("h3", one.heading), el("ul", one.problems.map(problem)));
   return card("problems", "What to do",
     groups.length ? groups.map(group) : el("p", "Nothing. raftctl sees no problem."),
     remarks.map((text) => el("p.quiet.remark", text)));
@@ -116,7 +116,7 @@ function historyLine(line, time) {
   return el("li.line", { "data-kind": line.kind },
     el("time", time),
     el(`span.kind.${TONES[line.severity]}`, line.kind),
-    el("span.why", line.member && el("b", `${line.member} `), line.why, line.by && line.by !== "raftctl" && el("span.quiet", ` by ${line.by}`)));
+    el("span.why", line.member && el("b", `${line.member} `), line.why, !["", "raftctl", line.member].includes(line.by) && el("span.quiet", ` by ${line.by}`)));
 }
 
 function historyChange({ line, change }, isOpen) {
@@ -144,9 +144,10 @@ function historyCard({ error, version }, items, view) {
 
 function losses({ members, error }) {
   const loss = (one) => el("div.loss", { "data-lost": one.member, "data-serving": one.serving, "data-promoted": one.promoted },
-    el("h3", el("span", `If ${one.member} were lost `, el("span.quiet", one.role)), one.serving ? pill("writes continue", "good") : pill("writes stop", "bad")),
+    el("h3", el("span", `If ${one.member} were lost `, el("span.quiet", one.role !== "data" && `(${one.role})`)), one.serving ? pill("writes continue", "good") : pill("writes stop", "bad")),
     el("ol", one.outcome.map((text) => el("li", text))),
-    one.candidates.filter((other) => !other.eligible).map((other) => quiet(`${other.name} cannot take over: ${other.text}`)));
+    one.candidates.filter((other) => !other.eligible && !one.outcome.join().includes(other.text))
+      .map((other) => quiet(`${other.name} cannot take over: ${other.text}`)));
   return card("losses", "What if a member were lost now?", members.length ? members.map(loss) : quiet(error ? `Not known: ${error}.` : "Asking the leader…"));
 }
 

@@ -46,7 +46,7 @@ def orders(tmp_path):
 
 def test_it_prints_its_address_and_ends_with_ctrl_c(orders):
     orders.serve(healthy())
-    with start_web(orders.inventory, "--timeout", "30s") as web:
+    with start_web(orders.inventory) as web:
         assert web.wait_for_shown(bool)["health"] == "ok"
         second = run_program("-i", str(orders.inventory), "web", "--port", str(urlsplit(web.url).port), timeout=60)
         assert (second.returncode, second.stdout, "--port" in second.stderr) == (1, "", True)
@@ -94,7 +94,7 @@ def test_text_from_servers_and_users_stays_text(browser, full_of_markup):
         assert MARKUP in browser.all(f"#{section}")[0], section
     assert "\\u202e" in browser.all("#problems")[0]
     assert (browser.all("img, #injected"), browser.evaluate("window.ran"), browser.errors) == ([], None, [])
-    assert {text.split()[1] for text in browser.all(".command")} == {"explain", "logs", "resume"}
+    assert {text.split()[1] for text in browser.all(".command")} == {"logs", "resume"}
 
 
 @pytest.mark.parametrize("width", [320, 390, 768, 1024])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from pathlib import Path
@@ -13,8 +14,10 @@ from raftctl.cli.options import Options
 from raftctl.client import lookup
 from raftctl.errors import UsageError
 from raftctl.member_files import config as controller
+from raftctl.web.board import Board
 from tests.support.fake_controllers import FakeCluster
 from tests.support.member_facts import healthy
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -61,6 +64,12 @@ def test_reading_needs_nothing_else(configuration, raftctl):
     assert (found["cluster"], found["health"]) == ("orders", "ok")
     assert {member["via"] for member in found["members"]} == {"api"}
     assert raftctl("-i", str(configuration), "check").returncode == 0
+
+
+def test_the_web_page_needs_nothing_else(configuration):
+    with contextlib.closing(Board(Options(inventory=configuration, timeout=30))) as board:
+        shown = wait_until(lambda: board.page("", "").shown, what="the page has a status")
+    assert (shown.health, shown.flags) == ("ok", "")
 
 
 @pytest.mark.parametrize(
