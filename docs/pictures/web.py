@@ -30,9 +30,11 @@ def main() -> None:
         outsider.point_to(str(stage.wait_new_primary(old).primary))
         for selector in ('[data-phase="first-write"]', ".outsider", '[data-health="degraded"]'):
             browser.wait_for_element(selector)
-        wait_until(lambda: f"no report from {old}" in browser.all("#losses")[0], what="the leader misses it", timeout=60)
+        wait_until(
+            lambda: f"no report from {old}" in browser.all("#losses")[0], what="the leader misses it", timeout=60
+        )
         browser.click('[data-only="true"]')
-        browser.wait_for_element('#page:not(.stale) [data-lost]')
+        browser.wait_for_element("#page:not(.stale) [data-lost]")
         browser.screenshot(Path(__file__).with_name("web.png"), down_to=".columns")
 
 
