@@ -124,8 +124,9 @@ chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. PO
 	  --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
 	  $(if $(filter-out no 0,$(VIP)),--vip) $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
 
-pictures: $(READY) ## record the terminal pictures of the documentation again
+pictures: $(READY) ## record the pictures of the documentation again; needs Chromium
 	$(BIN)/python docs/pictures/draw.py
+	$(BIN)/python -m docs.pictures.web
 
 $(VENV)/.docs: $(READY)
 	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[docs]'

@@ -28,6 +28,7 @@ from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.pause import pause, resume
 from raftctl.cli.playbooks import playbooks
 from raftctl.cli.status import status
+from raftctl.cli.web import web
 from raftctl.errors import RaftctlError, UsageError
 
 BEGIN = """\
@@ -112,6 +113,7 @@ def _root(
 
 app.command("bootstrap")(bootstrap)
 app.command("status")(status)
+app.command("web")(web)
 app.command("switchover")(switchover)
 app.command("failover")(failover)
 app.command("force-members")(force_members)

@@ -30,6 +30,7 @@ MAY_IMPORT = {
     "socket_owner": set(),
     "member_files": {"cluster", "consensus", "raftnode", "inventory", "durable_file"},
     "client": {"tls", "planner", "cluster", "member_files", "mysql", "hosts", "inventory"},
+    "web": {"client", "planner", "cluster", "inventory"},
     "controller": {
         "controller",
         "planner",
