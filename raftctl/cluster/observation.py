@@ -88,7 +88,8 @@ class SemiSync(msgspec.Struct, frozen=True):
     `source_*`: this server as source; `replica_*`: this server as replica.
     `source_status`: commits really wait for acknowledgements now (Rpl_semi_sync_source_status).
     `wait_sessions`: number of commits that wait for an acknowledgement.
-    `clients`: number of connected replicas that acknowledge. In a report, outsiders are not counted."""
+    `clients`: number of connected replicas that acknowledge. In a report, outsiders are not counted.
+    `waits`, `waited_microseconds`: how often and how long commits have waited for an acknowledgement, in all."""
 
     source_enabled: bool
     source_status: bool
@@ -97,6 +98,8 @@ class SemiSync(msgspec.Struct, frozen=True):
     clients: int
     replica_enabled: bool
     replica_status: bool
+    waits: int = 0
+    waited_microseconds: int = 0
 
     @property
     def waits_for(self) -> int:
@@ -141,6 +144,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     restart_pending: tuple[str, ...] = ()  # settings that mysqld gets only at its next start
     gtid_reserved: GTIDSet = GTIDSet()  # idle sessions have set gtid_next to these; they are not in `gtid_owned`
     by_hand: ByHand = ByHand()  # only a controller reads it, and only with semi-sync
+    certificate_expires: int | None = None  # of the TLS certificate that mysqld shows, in Unix seconds
 
     @property
     def holds(self) -> GTIDSet:

@@ -9,8 +9,10 @@ That is useful: raftctl notices the hang and fences mysqld."""
 
 from __future__ import annotations
 
+import functools
 import json
 import re
+import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
@@ -87,7 +89,9 @@ _STATUS = f"""
   (SELECT JSON_ARRAYAGG(JSON_OBJECT('name', VARIABLE_NAME, 'value', VARIABLE_VALUE))
    FROM performance_schema.global_status
    WHERE VARIABLE_NAME IN ('Uptime', 'Threads_connected', 'Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients',
-                           'Rpl_semi_sync_source_wait_sessions', 'Rpl_semi_sync_replica_status')),
+                           'Rpl_semi_sync_source_wait_sessions', 'Rpl_semi_sync_replica_status',
+                           'Rpl_semi_sync_source_tx_waits', 'Rpl_semi_sync_source_tx_wait_time',
+                           'Ssl_server_not_after')),
   IFNULL((SELECT JSON_ARRAYAGG(JSON_OBJECT('name', IF(COMMAND = 'clone', 'clone', 'dump thread'), 'value', USER,
                                            'id', ID, 'host', HOST))
           {DUMP_THREADS} OR COMMAND = 'clone'), '[]'),
@@ -209,6 +213,8 @@ def parse_observation(
             clients=int(status.get("Rpl_semi_sync_source_clients", 0)),
             replica_enabled=bool(settings.get("replica_enabled")),
             replica_status=status.get("Rpl_semi_sync_replica_status") == "ON",
+            waits=int(status.get("Rpl_semi_sync_source_tx_waits", 0)),
+            waited_microseconds=int(status.get("Rpl_semi_sync_source_tx_wait_time", 0)),
         ),
         receivers=tuple(sorted(thread.user for thread in threads)),
         readers=tuple(sorted(threads, key=lambda thread: thread.session)),
@@ -220,7 +226,17 @@ def parse_observation(
         persisted_settings=tuple(sorted(row["value"] for row in status_rows if row["name"] == "persisted")),
         uptime_seconds=int(status["Uptime"]),
         restart_pending=tuple(name for name in ("admin_address", "log_replica_updates") if not settings.get(name, 1)),
+        certificate_expires=_certificate_time(status.get("Ssl_server_not_after") or ""),
     )
+
+
+@functools.lru_cache(maxsize=8)
+def _certificate_time(text: str) -> int | None:
+    """Read a time as OpenSSL prints it, like `Apr  8 14:16:39 2035 GMT`. None if there is none."""
+    try:
+        return int(ssl.cert_time_to_seconds(text))
+    except ValueError:
+        return None
 
 
 def parse_owned(text: str) -> GTIDSet:
