@@ -9,15 +9,19 @@ from typing import Any, Final
 
 import click
 import typer
+from prometheus_client.parser import text_string_to_metric_families
 
 from raftctl.cli.main import app
 from raftctl.cluster.facts import Outlook, VipReport
 from raftctl.cluster.group_view import GroupView
+from raftctl.cluster.observation import SemiSync
 from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
 from raftctl.cluster.state import Engine
+from raftctl.cluster.status import build_status
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
 from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
+from raftctl.monitoring.failovers import Failover, Failovers
 from raftctl.mysql.requirements.row import Requirement
 from raftctl.mysql.requirements.table import sections
 from raftctl.mysql.server_config import member_settings, render
@@ -202,28 +206,28 @@ def metrics_page() -> str:
         group=GroupView(""),
         outlook=Outlook(),
         vip=VipReport("192.0.2.50/24"),
+        mysqld_state="primary",
+        source=SemiSync(True, True, 1, 0, 2, False, False),
+        expiries={"controller": 0},
+        failovers=Failovers(last=Failover(0, "db1", 1.0)),
+        status=build_status(members={}, answers={}, foresee=lambda *_: Outlook()),
     )
     rows = []
-    for line in metrics.render(sample).decode().splitlines():
-        if line.startswith("# HELP "):
-            name, _, meaning = line.removeprefix("# HELP ").partition(" ")
-            rows.append(f"| `{name}` | {meaning} |")
+    for family in text_string_to_metric_families(metrics.render(sample).decode()):
+        name = family.name + ("_total" if family.type == "counter" else "")
+        labels = ", ".join(f"`{label}`" for label in family.samples[0].labels)
+        rows.append(f"| `{name}` | {family.type} | {labels} | {family.documentation} |")
     return f"""# Metrics
 
 Prometheus reads them from `https://HOST:8008/metrics` on each member, without a client certificate.
+[Monitoring](../monitoring.md) has the scrape configuration, alert rules and a dashboard.
 
-```yaml
-scrape_configs:
-  - job_name: raftctl
-    scheme: https
-    tls_config: {{ca_file: /etc/prometheus/raftctl-ca.crt}}   # .raftctl/CLUSTER/ca.crt, beside the inventory
-    static_configs: [{{targets: ["192.0.2.11:8008", "192.0.2.12:8008", "192.0.2.13:8008"]}}]
-```
-
+The metrics from `raftctl_health` to `raftctl_required_acknowledgements` describe the whole cluster, as this controller
+sees it: [choose one view](../monitoring.md#your-own-queries). A summary has the series `_sum` and `_count`.
 The metrics `raftctl_group_...` exist only with `engine: group`.
 
-| metric | meaning |
-|---|---|
+| metric | type | labels | meaning |
+|---|---|---|---|
 {chr(10).join(rows)}
 """
 

@@ -1,17 +1,32 @@
-"""`GET /metrics` in Prometheus' text format."""
+"""`GET /metrics` in Prometheus' text format: this member's own values, and the cluster's status as it sees it."""
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
+import logging
 import math
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from typing import Final
 
-from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
+from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Metric, generate_latest
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, SummaryMetricFamily
+from prometheus_client.registry import Collector
 
-from raftctl.cluster.facts import MySQLState, Outlook, VipReport
+from raftctl.cluster.facts import CertificateFacts, MySQLState, Outlook, VipReport
 from raftctl.cluster.group_view import GroupView
+from raftctl.cluster.observation import MySQLObservation, SemiSync
+from raftctl.cluster.status_model import ClusterStatus, Health
+from raftctl.controller.certificates import DAY_SECONDS
 from raftctl.controller.node import Node
+from raftctl.monitoring.failovers import FailoverCounter, Failovers
+
+logger = logging.getLogger(__name__)
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
+REUSE_SECONDS: Final = 1.0
+_HEALTH: Final = {Health.OK: 0, Health.DEGRADED: 1, Health.CRITICAL: 2}
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -33,9 +48,44 @@ class Sample:
     group: GroupView | None = None
     outlook: Outlook | None = None  # on the leader
     vip: VipReport | None = None
+    mysqld_state: str | None = None  # None on a witness
+    source: SemiSync | None = None  # of a mysqld that answers
+    expiries: Mapping[str, float] = dataclasses.field(default_factory=dict)  # of certificates, in Unix seconds
+    failovers: Failovers = dataclasses.field(default_factory=Failovers)
+    status: ClusterStatus | None = None
 
 
-def read(node: Node) -> Sample:
+class Exporter:
+    """Answers scrapes, and does nothing between them.
+
+    Anybody may scrape, and a status asks every controller. So scrapes share one status for a moment."""
+
+    def __init__(self, node: Node, status: Callable[[], Awaitable[ClusterStatus]]) -> None:
+        self._node = node
+        self._build_status = status
+        self._building = asyncio.Lock()
+        self._status: ClusterStatus | None = None
+        self._status_until = -math.inf
+        self._counter = FailoverCounter(since_ms=int(time.time() * 1000))
+        self._failovers = Failovers()
+
+    async def scrape(self) -> bytes:
+        async with self._building:
+            if time.monotonic() >= self._status_until:
+                await self._refresh()
+        return render(read(self._node, self._status, self._failovers))
+
+    async def _refresh(self) -> None:
+        try:
+            self._status = await self._build_status()
+        except Exception:  # the other metrics must still be served
+            logger.exception("cannot work out the cluster's status for /metrics")
+            self._status = None
+        self._failovers = self._counter.update(self._node.state.history)
+        self._status_until = time.monotonic() + REUSE_SECONDS
+
+
+def read(node: Node, of_cluster: ClusterStatus | None, failovers: Failovers) -> Sample:
     status, state = node.raft.status(), node.state
     seen, mysql = node.reconciler.observation if node.reconciler else None, node.report().mysql
     writable = mysql is not None and mysql.state is MySQLState.PRIMARY
@@ -55,52 +105,161 @@ def read(node: Node) -> Sample:
         group=seen.group if seen else None,
         outlook=node.leader.outlook(),
         vip=node.report().vip,
+        mysqld_state=mysql.state.value if mysql else None,
+        source=seen.semi_sync if seen else None,
+        expiries=_expiries(node.certificates.facts, seen),
+        failovers=failovers,
+        status=of_cluster,
     )
+
+
+def _expiries(own: CertificateFacts | None, seen: MySQLObservation | None) -> dict[str, float]:
+    days = {"controller": own.days_left, "authority": own.authority_days_left} if own else {}
+    found = {name: round(time.time() + left * DAY_SECONDS) for name, left in days.items() if left is not None}
+    if seen is not None and seen.certificate_expires is not None:
+        found["mysqld"] = seen.certificate_expires
+    return dict(found)
 
 
 def render(sample: Sample) -> bytes:
     registry = CollectorRegistry()
-
-    def gauge(name: str, text: str, value: float, **labels: str) -> None:
-        metric = Gauge(name, text, tuple(labels), registry=registry)
-        (metric.labels(**labels) if labels else metric).set(value)
-
-    gauge("raftctl_current_term", "Raft term", sample.term)
-    gauge("raftctl_state", "Always 1; the label shows this controller's Raft role", 1, state=sample.role)
-    gauge("raftctl_leader", "1 for the Raft leader", 1, member=sample.leader or "none")
-    # A gauge, although it only grows: prometheus_client adds _total to the name of a counter.
-    gauge("raftctl_election_count", "Elections that this controller began since its start", sample.elections)
-    gauge("raftctl_log_index", "Last index of the Raft log", sample.log_index)
-    gauge("raftctl_active_nodes", "Connected controllers, this one included", sample.controllers)
-    gauge("raftctl_primary", "1 for the MySQL primary", 1, member=sample.primary or "none")
-    gauge("raftctl_replicas", "Replicas that are allowed to acknowledge writes", sample.replicas)
-    gauge("raftctl_semi_sync_enabled", "1 if semi-sync is on in this mysqld", sample.semi_sync)
-    lag = math.nan if sample.lag_seconds is None else sample.lag_seconds
-    gauge("raftctl_replication_lag_seconds", "Lag of the applier; 0 on the primary, NaN if unknown", lag)
-    gauge("raftctl_epoch", "Epoch: grows with every change of primary", sample.epoch)
-    gauge("raftctl_writable", "1 if this mysqld is the writable primary", sample.writable)
-    if vip := sample.vip:
-        gauge("raftctl_vip_held", "1 if this host holds the VIP; only with a VIP", vip.is_held, address=vip.address)
-        gauge("raftctl_vip_ready", "1 if nothing keeps the VIP from working here; only with a VIP", not vip.problem)
-    if outlook := sample.outlook:
-        at_risk = math.nan if outlook.transactions_at_risk is None else outlook.transactions_at_risk
-        weak = len(outlook.single_points)
-        gauge(
-            "raftctl_failures_tolerated",
-            "Members that may fail, as in `status`; leader only",
-            outlook.failures_tolerated,
-        )
-        gauge(
-            "raftctl_single_points_of_failure",
-            "Members whose loss would stop writes, but should not; leader only",
-            weak,
-        )
-        gauge("raftctl_transactions_at_risk", "As in `status`, NaN if unknown; leader only", at_risk)
-    if group := sample.group:
-        gauge("raftctl_group_state", "Always 1; the label shows this mysqld's state in its group", 1, state=group.state)
-        gauge("raftctl_group_members", "Members of the group", len(group.members))
-        gauge("raftctl_group_reachable_members", "Members that this mysqld reaches, itself included", group.reachable)
-        gauge("raftctl_group_certifier_queue", "Transactions that wait for the conflict check", group.certifier_queue)
-        gauge("raftctl_group_applier_queue", "Transactions that wait until they are applied", group.applier_queue)
-        gauge("raftctl_group_conflicts", "Transactions refused since this mysqld joined the group", group.conflicts)
+    registry.register(_Families(sample))
     return generate_latest(registry)
+
+
+class _Families(Collector):
+    def __init__(self, sample: Sample) -> None:
+        self._sample = sample
+
+    def collect(self) -> Iterator[Metric]:
+        for part in (_of_status, _of_outlook, _of_failovers, _of_controller, _of_mysqld, _of_group):
+            yield from part(self._sample)
+
+
+def _gauge(name: str, text: str, value: float, **labels: str) -> Metric:
+    family = GaugeMetricFamily(name, text, labels=tuple(labels))
+    family.add_metric(tuple(labels.values()), value)
+    return family
+
+
+def _of_status(sample: Sample) -> Iterator[Metric]:
+    if (status := sample.status) is None:
+        return
+    quorum = status.quorum
+    yield _gauge(
+        "raftctl_status_rank",
+        "How well this controller knows the cluster: 2 leader, 1 follower, 0 without a quorum. Trust the highest",
+        (1 + (sample.role == "leader")) if quorum.ok else 0,
+    )
+    yield _gauge("raftctl_health", "As in `status`: 0 ok, 1 degraded, 2 critical", _HEALTH[status.health])
+    issues = GaugeMetricFamily(
+        "raftctl_issue",
+        "1 for each open issue of `status`; `member` is empty if it concerns the whole cluster",
+        labels=("code", "member", "severity"),
+    )
+    for code, member in dict.fromkeys((issue.code, issue.member or "") for issue in status.issues):
+        issues.add_metric((code.value, member, "critical" if code.critical else "warning"), 1)
+    yield issues
+    yield _gauge("raftctl_quorum", "1 if a leader has contact with a majority of the voters", quorum.ok)
+    yield _gauge("raftctl_voters", "Controllers that vote", quorum.voters)
+    yield _gauge("raftctl_required_voters", "Voters that a quorum needs", quorum.required)
+    yield _gauge("raftctl_reachable_voters", "Voters that are reachable", quorum.reachable)
+    yield _gauge("raftctl_paused", "1 during `raftctl pause`", bool(status.paused))
+    yield _gauge("raftctl_failover_automatic", "The setting `failover.automatic`", bool(status.failover_automatic))
+    acks = status.durability.required_acks or 0
+    yield _gauge("raftctl_required_acknowledgements", "Replicas that must have each acknowledged write", acks)
+
+
+def _of_outlook(sample: Sample) -> Iterator[Metric]:
+    if (outlook := sample.outlook) is None:
+        return
+    tolerated, weak = outlook.failures_tolerated, len(outlook.single_points)
+    at_risk = math.nan if outlook.transactions_at_risk is None else outlook.transactions_at_risk
+    yield _gauge("raftctl_failures_tolerated", "Members that may fail, as in `status`; leader only", tolerated)
+    yield _gauge(
+        "raftctl_single_points_of_failure", "Members whose loss would stop writes, but should not; leader only", weak
+    )
+    yield _gauge("raftctl_transactions_at_risk", "As in `status`, NaN if unknown; leader only", at_risk)
+
+
+def _of_failovers(sample: Sample) -> Iterator[Metric]:
+    failovers = sample.failovers
+    yield CounterMetricFamily(
+        "raftctl_failovers_total", "Failovers of the cluster since this controller's start", failovers.count
+    )
+    yield SummaryMetricFamily(
+        "raftctl_failover_duration_seconds",
+        "Time from the decision to fail over until a primary accepted writes",
+        count_value=failovers.timed,
+        sum_value=failovers.seconds,
+    )
+    if last := failovers.last:
+        text = "When the last failover in `history` began; `member` was the primary"
+        yield _gauge("raftctl_last_failover_timestamp_seconds", text, last.at_ms / 1000, member=last.member)
+        if last.seconds is not None:
+            text = "How long the last failover took; absent while it runs, and if a MySQL group did it alone"
+            yield _gauge("raftctl_last_failover_duration_seconds", text, last.seconds)
+
+
+def _of_controller(sample: Sample) -> Iterator[Metric]:
+    yield _gauge("raftctl_current_term", "Raft term", sample.term)
+    yield _gauge("raftctl_state", "Always 1; the label shows this controller's Raft role", 1, state=sample.role)
+    yield _gauge("raftctl_leader", "1 for the Raft leader", 1, member=sample.leader or "none")
+    text = "Elections that this controller began since its start"
+    yield CounterMetricFamily("raftctl_elections_total", text, sample.elections)
+    yield _gauge("raftctl_election_count", "The same as `raftctl_elections_total`, as a gauge", sample.elections)
+    yield _gauge("raftctl_log_index", "Last index of the Raft log", sample.log_index)
+    yield _gauge("raftctl_active_nodes", "Connected controllers, this one included", sample.controllers)
+    yield _gauge("raftctl_primary", "1 for the MySQL primary", 1, member=sample.primary or "none")
+    yield _gauge("raftctl_replicas", "Replicas that are allowed to acknowledge writes", sample.replicas)
+    yield _gauge("raftctl_epoch", "Epoch: grows with every change of primary", sample.epoch)
+    expiries = GaugeMetricFamily(
+        "raftctl_certificate_expiry_timestamp_seconds",
+        "When a certificate on this host expires; `certificate` is controller, authority or mysqld",
+        labels=("certificate",),
+    )
+    for name, expires in sample.expiries.items():
+        expiries.add_metric((name,), expires)
+    yield expiries
+    if vip := sample.vip:
+        text = "1 if this host holds the VIP; only with a VIP"
+        yield _gauge("raftctl_vip_held", text, vip.is_held, address=vip.address)
+        text = "1 if nothing keeps the VIP from working here; only with a VIP"
+        yield _gauge("raftctl_vip_ready", text, not vip.problem)
+
+
+def _of_mysqld(sample: Sample) -> Iterator[Metric]:
+    lag = math.nan if sample.lag_seconds is None else sample.lag_seconds
+    yield _gauge("raftctl_writable", "1 if this mysqld is the writable primary", sample.writable)
+    yield _gauge("raftctl_semi_sync_enabled", "1 if semi-sync is on in this mysqld", sample.semi_sync)
+    yield _gauge("raftctl_replication_lag_seconds", "Lag of the applier; 0 on the primary, NaN if unknown", lag)
+    if state := sample.mysqld_state:
+        yield _gauge(
+            "raftctl_mysqld_state", "Always 1; the label shows this mysqld's state in `status`", 1, state=state
+        )
+    if source := sample.source:
+        text = "Commits in this mysqld that wait for a semi-sync acknowledgement"
+        yield _gauge("raftctl_waiting_commits", text, source.wait_sessions)
+        yield SummaryMetricFamily(
+            "raftctl_acknowledgement_latency_seconds",
+            "Time that commits in this mysqld have waited for a semi-sync acknowledgement",
+            count_value=source.waits,
+            sum_value=source.waited_microseconds / 1e6,
+        )
+
+
+def _of_group(sample: Sample) -> Iterator[Metric]:
+    if (group := sample.group) is None:
+        return
+    yield _gauge(
+        "raftctl_group_state", "Always 1; the label shows this mysqld's state in its group", 1, state=group.state
+    )
+    yield _gauge("raftctl_group_members", "Members of the group", len(group.members))
+    yield _gauge(
+        "raftctl_group_reachable_members", "Members that this mysqld reaches, itself included", group.reachable
+    )
+    yield _gauge(
+        "raftctl_group_certifier_queue", "Transactions that wait for the conflict check", group.certifier_queue
+    )
+    yield _gauge("raftctl_group_applier_queue", "Transactions that wait until they are applied", group.applier_queue)
+    yield _gauge("raftctl_group_conflicts", "Transactions refused since this mysqld joined the group", group.conflicts)

@@ -28,6 +28,7 @@ from raftctl.cluster.request_bodies import (
 )
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status import Answer, build_status
+from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
 from raftctl.controller.api.http_server import web
@@ -78,6 +79,7 @@ class Api:
         self._node = node
         self._roles = RoleWatch(node)
         self._foreseen: tuple[object, float, Outlook] | None = None
+        self._exporter = metrics.Exporter(node, self._status)
 
     def application(self) -> web.Application:
         app = web.Application(
@@ -152,9 +154,7 @@ class Api:
         return _health(bool(status.leader), f"{self._node.name}: {status.role.value}", "no leader")
 
     async def metrics(self, _: web.Request) -> web.Response:
-        return web.Response(
-            body=metrics.render(metrics.read(self._node)), headers={"Content-Type": metrics.CONTENT_TYPE}
-        )
+        return web.Response(body=await self._exporter.scrape(), headers={"Content-Type": metrics.CONTENT_TYPE})
 
     # --- reads -----------------------------------------------------------------------------------------
 
@@ -162,13 +162,16 @@ class Api:
         return _json(self._node.facts())
 
     async def status(self, _: web.Request) -> web.Response:
+        return _json(await self._status())
+
+    async def _status(self) -> ClusterStatus:
         """Return the status of the whole cluster, as of now. Asks all other controllers."""
         node = self._node
         members = node.members
         peers = [name for name in members if name != node.name]
         found = await asyncio.gather(*(node.questions.facts_of(name, STATUS_SECONDS) for name in peers))
         answers: dict[str, Answer] = {**dict(zip(peers, found, strict=True)), node.name: node.facts()}
-        return _json(build_status(members=members, answers=answers, foresee=self._foresee, cluster=node.config.cluster))
+        return build_status(members=members, answers=answers, foresee=self._foresee, cluster=node.config.cluster)
 
     def _foresee(self, state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
         """Return the outlook. Use the last one again for a moment, unless a member has news."""

@@ -1,0 +1,1 @@
+"""What Prometheus and Grafana need: scrape configuration, alert rules and a dashboard."""
