@@ -32,6 +32,9 @@ READING = {
     "config show",
     "member list",
     "generate haproxy",
+    "generate prometheus",
+    "generate alerts",
+    "generate grafana",
     "inventory",
 }
 HARMLESS = {"pause", "resume"}  # they do not ask

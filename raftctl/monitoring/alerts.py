@@ -1,0 +1,200 @@
+"""Write Prometheus' alert rules: one for each issue of `raftctl status`, and some for what only Prometheus can see.
+
+They name no cluster, so one file serves all. No alert about the whole cluster has the label `instance`: it fires once,
+and goes on firing when another controller takes over the reporting."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from raftctl.cluster.advice import ADVICE
+from raftctl.cluster.status_model import IssueCode
+from raftctl.monitoring.queries import ANY_JOB, best_informed
+
+HEADER: Final = """\
+# Written by `raftctl generate alerts`, for all clusters. Write it again after an upgrade of raftctl.
+"""
+
+Rule = dict[str, Any]
+
+ISSUES: Final = "cluster_code_member:raftctl_issue:max"
+_CLUSTER: Final = "{{ $labels.cluster }}"
+_MEMBER: Final = "{{ $labels.member }}"
+_DETAILS: Final = f"`raftctl -c {_CLUSTER} status` has the details."
+
+# How long an issue must last. A failover or a switchover that works is over before any of these.
+_CRITICAL_FOR: Final = "15s"
+_WARNING_FOR: Final = "30s"
+_LONGER_FOR: Final = {
+    # These pass by themselves, or follow from an issue that has fired already.
+    IssueCode.JOINING: "5m",
+    IssueCode.LEAVING: "5m",
+    IssueCode.NOT_A_VOTER: "5m",
+    IssueCode.NOT_IN_SYNC_SET: "5m",
+    IssueCode.REPLICA_LAGGING: "5m",
+    IssueCode.SINGLE_POINT_OF_FAILURE: "5m",
+    IssueCode.PAUSED: "1h",  # somebody wanted it, and may have forgotten it
+}
+_NEVER_EXPORTED: Final = frozenset({IssueCode.QUORUM_UNKNOWN})  # it is about the machine that runs a command
+
+
+def rules() -> dict[str, Any]:
+    """Return the content of a rule file. Prometheus evaluates the rules of one group in their order."""
+    record = {"record": ISSUES, "expr": f"max by (cluster, code, member, severity) ({best_informed('raftctl_issue')})"}
+    of_issues = [_of_issue(code) for code in IssueCode if code not in _NEVER_EXPORTED]
+    every = [record, *_of_scrapes(), *_of_writes(), *_of_certificates(), *of_issues, _of_newer_issues()]
+    return {"groups": [{"name": "raftctl", "interval": "5s", "rules": every}]}
+
+
+def _alert(name: str, expression: str, *, lasts: str, severity: str, summary: str, description: str) -> Rule:
+    return {
+        "alert": f"Raftctl{name}",
+        "expr": expression,
+        **({"for": lasts} if lasts else {}),
+        **({"labels": {"severity": severity}} if severity else {}),
+        "annotations": {"summary": f"MySQL cluster {_CLUSTER}: {summary}", "description": description},
+    }
+
+
+def _issue(code: IssueCode) -> str:
+    return f'{ISSUES}{{code="{code}"}}'
+
+
+def _by_member(expression: str) -> str:
+    """Label a controller's series with `member`, as the issues are."""
+    return f'label_replace({expression}, "member", "$1", "instance", "(.*)")'
+
+
+def _of_issue(code: IssueCode) -> Rule:
+    expression = _issue(code)
+    if code is IssueCode.PRIMARY_UNREACHABLE:
+        # Without a quorum the primary's mysqld may be writing (rule R14), and no other controller can tell.
+        expression += f" unless on (cluster) {_issue(IssueCode.NO_QUORUM)}"
+    elif code is IssueCode.TWO_WRITABLE:
+        # Prometheus may reach both sides of a network partition. A MySQL group may have several primaries.
+        seen = "count by (cluster) (raftctl_writable == 1) > 1 unless on (cluster) raftctl_group_members"
+        expression += f' or on (cluster) label_replace({seen}, "code", "{code}", "", "")'
+    advice = ADVICE.get(code, "").format(member=_MEMBER)
+    return _alert(
+        code.title().replace("-", ""),
+        expression,
+        lasts=_LONGER_FOR.get(code, _CRITICAL_FOR if code.critical else _WARNING_FOR),
+        severity="critical" if code.critical else "warning",
+        summary=f"{code}{{{{ with $labels.member }}}} on {{{{ . }}}}{{{{ end }}}}",
+        description=f"{_DETAILS} What to do: {advice}." if advice else _DETAILS,
+    )
+
+
+def _of_newer_issues() -> Rule:
+    """The controllers may be newer than this file. The severity comes with their metric."""
+    return _alert(
+        "OtherIssue",
+        f'{ISSUES}{{code!~"{"|".join(code for code in IssueCode if code not in _NEVER_EXPORTED)}"}}',
+        lasts=_WARNING_FOR,
+        severity="",
+        summary="{{ $labels.code }}{{ with $labels.member }} on {{ . }}{{ end }}",
+        description=f"{_DETAILS} These rules do not know this code yet: run `raftctl generate alerts` again.",
+    )
+
+
+def _of_scrapes() -> list[Rule]:
+    down = _by_member(f"up{{{ANY_JOB}}} == 0")
+    no_targets = _alert(
+        "NoTargets",
+        f"absent(up{{{ANY_JOB}}})",
+        lasts="1m",
+        severity="warning",
+        summary="",
+        description="Add the output of `raftctl generate prometheus` to Prometheus' configuration.",
+    )
+    no_targets["annotations"]["summary"] = "Prometheus scrapes no raftctl cluster"
+    return [
+        no_targets,
+        _alert(
+            "NoStatus",
+            f"count by (cluster) (up{{{ANY_JOB}}}) unless on (cluster) raftctl_status_rank",
+            lasts=_WARNING_FOR,
+            severity="critical",
+            summary="no controller reports a status",
+            description=f"No other alert can fire for this cluster. Run `raftctl -c {_CLUSTER} status`. If it is "
+            "healthy, Prometheus' page Targets has the error, or the controllers need an upgrade.",
+        ),
+        _alert(
+            "ScrapeFailing",
+            f"max by (cluster, member) ({down}) unless on (cluster, member) {_issue(IssueCode.MEMBER_UNREACHABLE)} "
+            "and on (cluster) raftctl_status_rank",
+            lasts="1m",
+            severity="warning",
+            summary=f"Prometheus cannot scrape {_MEMBER}",
+            description="The other controllers do not miss it. Prometheus' page Targets has the error. If "
+            f"{_MEMBER} is no longer a member, run `raftctl generate prometheus` again.",
+        ),
+    ]
+
+
+def _of_writes() -> list[Rule]:
+    latency = "raftctl_acknowledgement_latency_seconds"
+    last = best_informed("raftctl_last_failover_timestamp_seconds")
+    stuck = _by_member(f"raftctl_waiting_commits > 0 and irate({latency}_count[2m]) == 0")
+    slow = _by_member(f"rate({latency}_sum[2m]) / rate({latency}_count[2m]) > 0.1")
+    return [
+        _alert(
+            "Failover",
+            f"time() - max by (cluster, member) ({last}) < 600",
+            lasts="",
+            severity="warning",
+            summary=f"a failover began while {_MEMBER} was the primary",
+            description=f"`raftctl -c {_CLUSTER} history` has the cause. This alert ends after 10 minutes.",
+        ),
+        _alert(
+            "CommitsStuck",
+            f"max by (cluster, member) ({stuck}) unless on (cluster) {_issue(IssueCode.ACKS_SHORT)}",
+            lasts=_CRITICAL_FOR,
+            severity="critical",
+            summary=f"commits wait on {_MEMBER}, and no replica acknowledges them",
+            description=f"Waiting commits: {{{{ $value }}}}. Check the replicas' disks and network. {_DETAILS}",
+        ),
+        _alert(
+            "SlowAcknowledgements",
+            f"max by (cluster, member) ({slow})",
+            lasts="5m",
+            severity="warning",
+            summary=f"commits on {_MEMBER} wait long for the replicas",
+            description="They wait {{ $value | humanizeDuration }} on average. Check the replicas' disks and network.",
+        ),
+        _alert(
+            "TransactionsAtRisk",
+            # If commits wait for no replica, some are always at risk: by choice, or `durability-lowered` tells it.
+            "max by (cluster) (raftctl_transactions_at_risk > 0 and raftctl_required_acknowledgements > 0)",
+            lasts="1m",
+            severity="warning",
+            summary="committed transactions are on no member that could take over",
+            description=f"Transactions at risk: {{{{ $value }}}}. {_DETAILS}",
+        ),
+    ]
+
+
+def _of_certificates() -> list[Rule]:
+    """`certificate-expires` warns 90 days ahead, but not of mysqld's certificate."""
+    expiry, days = "raftctl_certificate_expiry_timestamp_seconds", '{{ $value | printf "%.0f" }}'
+    of_mysqld = _by_member(f'{expiry}{{certificate="mysqld"}}')
+    return [
+        _alert(
+            "CertificateLastWeek",
+            f'(min by (cluster) ({expiry}{{certificate!="mysqld"}}) - time()) / 86400 < 7',
+            lasts="5m",
+            severity="critical",
+            summary="a certificate of raftctl has less than a week left",
+            description=f"Days left: {days}. After that, writes may fail. `raftctl -c {_CLUSTER} status` names the "
+            "command that renews it.",
+        ),
+        _alert(
+            "MysqldCertificateExpires",
+            f"(min by (cluster, member) ({of_mysqld}) - time()) / 86400 < 30 "
+            f"unless on (cluster, member) {_issue(IssueCode.MYSQLD_CERTIFICATE)}",
+            lasts="5m",
+            severity="warning",
+            summary=f"the certificate of mysqld on {_MEMBER} has less than 30 days left",
+            description=f"Days left: {days}. Renew it, and run ALTER INSTANCE RELOAD TLS.",
+        ),
+    ]

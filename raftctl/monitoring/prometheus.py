@@ -1,0 +1,37 @@
+"""Write Prometheus' scrape configuration for the clusters of an inventory."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from raftctl.inventory.model import ClusterInventory
+from raftctl.monitoring.queries import JOB
+
+HEADER: Final = """\
+# Written by `raftctl generate prometheus`. Write it again when clusters or members are added or removed.
+"""
+
+
+def configuration(clusters: Sequence[tuple[ClusterInventory, Path]], rules: Path | None = None) -> dict[str, Any]:
+    """Return a configuration that runs alone. Each cluster comes with its CA certificate on Prometheus' machine.
+
+    Without `rules` it has only `scrape_configs`, so that `scrape_config_files` can include it."""
+    jobs = {"scrape_configs": [_job(cluster, authority) for cluster, authority in clusters]}
+    return jobs if rules is None else {"rule_files": [str(rules)], **jobs}
+
+
+def _job(cluster: ClusterInventory, authority: Path) -> dict[str, Any]:
+    """A job has one CA file, so each cluster needs a job of its own."""
+    return {
+        "job_name": f"{JOB}-{cluster.name}",
+        "scrape_interval": "5s",
+        "scrape_timeout": "4s",  # a controller waits a second for a member that hangs
+        "scheme": "https",
+        "tls_config": {"ca_file": str(authority)},
+        "static_configs": [
+            {"targets": [host.member.api], "labels": {"cluster": cluster.name, "instance": host.name}}
+            for host in cluster.hosts
+        ],
+    }
