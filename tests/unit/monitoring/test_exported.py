@@ -93,11 +93,9 @@ async def scrape(ask):
 
 async def test_scrapes_of_a_real_controller(tmp_path, monkeypatch):
     calls, build = [], routes.build_status
-    monkeypatch.setattr(routes, "build_status", lambda **given: calls.append(1) or build(**given))
+    monkeypatch.setattr(routes, "build_status", lambda **given: calls.append(build(**given)) or calls[-1])
     async with api(tmp_path) as ask:
         assert calls == [], "nothing is computed before a scrape"
-        async with ask("GET", "/v1/status") as answer:
-            told = {(issue["code"], issue["member"] or "") for issue in (await answer.json())["issues"]}
 
         monkeypatch.setattr(metrics, "REUSE_SECONDS", 0.0)
         with monkeypatch.context() as defect:
@@ -106,9 +104,9 @@ async def test_scrapes_of_a_real_controller(tmp_path, monkeypatch):
         assert names & {"raftctl_epoch", "raftctl_status_rank"} == {"raftctl_epoch"}, "the others are still served"
 
         monkeypatch.setattr(metrics, "REUSE_SECONDS", 3600.0)
-        calls.clear()
         *_, found = await asyncio.gather(*(scrape(ask) for _ in range(5)))
-        assert calls == [1], "scrapes share a status"
+    assert len(calls) == 1, "scrapes share a status"
+    told = {(issue.code, issue.member or "") for issue in calls[0].issues}
     assert {(one.labels["code"], one.labels["member"]) for one in found if one.name == "raftctl_issue"} == told != set()
     expiries = {one.labels["certificate"]: one.value for one in found if "certificate" in one.labels}
     assert time.time() + 365 * 86400 < expiries["controller"] <= expiries["authority"]

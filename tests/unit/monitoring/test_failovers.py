@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster import commands as c
+from raftctl.cluster.apply import apply
+from raftctl.cluster.state import Engine, HistoryEntry
 from raftctl.monitoring.failovers import Failover, FailoverCounter, Failovers, failovers_in
+from tests.support.member_facts import cluster_state
 
 
 def history(*lines: str) -> list[HistoryEntry]:
@@ -67,3 +70,16 @@ def test_the_count_stays_while_the_history_grows_and_is_cut():
 
 def test_a_restarted_controller_counts_from_zero_and_knows_the_last_failover():
     assert FailoverCounter(since_ms=5000).update(history(*AGAIN)) == Failovers(last=Failover(1000, "db1", 2.5, 3))
+
+
+def test_in_the_log_of_a_group_an_election_counts_and_a_switchover_does_not():
+    state = cluster_state(engine=Engine.GROUP, source_acks=0)
+    steps = [
+        (c.BeginSwitchover, {"target": "db2"}),
+        (c.FollowGroup, {"primary": "db2"}),
+        (c.FollowGroup, {"primary": "db3"}),
+    ]
+    for index, (command, fields) in enumerate(steps):
+        state, outcome = apply(state, command(based_on=state.version, at_ms=index, **fields), index)
+        assert outcome.applied
+    assert failovers_in(state.history) == [Failover(2, "db2", None, state.epoch)]
