@@ -23,6 +23,7 @@ MAY_IMPORT = {
     "hosts": {"hosts", "inventory", "durable_file", "cluster", "socket_owner"},
     "inventory": {"inventory", "cluster"},
     "haproxy": {"inventory", "cluster"},
+    "monitoring": {"inventory", "cluster"},
     "tls": set(),
     "listener": set(),
     "durable_file": set(),
@@ -33,6 +34,7 @@ MAY_IMPORT = {
     "web": {"client", "planner", "cluster", "inventory"},
     "controller": {
         "controller",
+        "monitoring",
         "planner",
         "cluster",
         "raftnode",
