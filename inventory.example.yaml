@@ -57,6 +57,12 @@ all:
             # after_promote: /etc/raftctl/hooks/after_promote          # on the new primary, once it accepts writes
             # fence: /etc/raftctl/hooks/fence  # runs where the Raft leader is, when neither controller nor mysqld of a
                                                # lost primary answers: $RAFTCTL_FENCE_MEMBER, $RAFTCTL_FENCE_ADDRESS
+            # on_event: /etc/raftctl/hooks/on_event                    # gets each event as JSON: docs/notifications.md
+
+          notify:                              # messages by chat, mail or webhook: docs/notifications.md
+            level: warning                     # the least severe events to send: info | warning | critical
+            # urls: ["slack://T0/B0/TOKEN"]    # example: Apprise URLs, a list or one string. They are secrets
+            # urls_file: /home/dba/orders.urls # example: more URLs, one in each line. On this machine, with mode 0600
 
       hosts:
         # If several replicas have the same data, the highest raftctl_priority wins. raftctl_zone is only for your information.

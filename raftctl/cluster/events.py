@@ -106,3 +106,5 @@ class Event(enum.StrEnum):
     WATCHDOG_DOWN = "watchdog-down", Severity.CRITICAL
     WATCHDOG_RESTARTED = "watchdog-restarted", Severity.WARNING
     WATCHDOG_BACK = "watchdog-back", Severity.INFO
+    NOTIFIED = "notified", Severity.INFO
+    NOTIFY_FAILED = "notify-failed", Severity.WARNING

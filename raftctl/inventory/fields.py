@@ -122,6 +122,11 @@ class Fields:
             )
         return (value.strip() or None) if isinstance(value, str) else value
 
+    def unchecked(self, key: str) -> Any:
+        """Return the value as it is written, for a caller whose errors must not show it."""
+        self._known.append(key)
+        return self._values.get(key)
+
     def first_set(self, *keys: str) -> str:
         """Return the first of several spellings that has a value, else the last one."""
         return next((key for key in keys if self.raw(key) is not None), keys[-1])

@@ -33,6 +33,7 @@ from raftctl.inventory.model import (
     SSHAccess,
     data_names,
 )
+from raftctl.inventory.notify_settings import notify_settings
 from raftctl.inventory.sources import read_inventory
 from raftctl.inventory.ssh_access import ssh_access
 from raftctl.inventory.templates import filled
@@ -56,7 +57,7 @@ GROUP_SETTINGS = {f"group.{name}": f"group_{name}" for name in CHANGEABLE}  # on
 _CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
 _CONNECTIONS = re.compile(r"(?:ansible\.(?:builtin|legacy)\.)?(local|ssh|smart|paramiko|paramiko_ssh)")
-_HOOKS = ("before_switchover", "after_demote", "after_promote", "fence")
+_HOOKS = ("before_switchover", "after_demote", "after_promote", "fence", "on_event")
 
 
 def find_inventory(
@@ -308,6 +309,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         monitoring=monitoring.boolean("enabled", True),
         admin=admin,
         hooks={hook: program for hook in _HOOKS if (program := hooks.absolute_path(hook, ""))},
+        notify=notify_settings(top),
     )
     for section in (top, raft, failover, monitoring, hooks):
         section.done()

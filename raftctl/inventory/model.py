@@ -10,9 +10,11 @@ from typing import Any
 import msgspec
 
 from raftctl.cluster.address import join_address as join_address  # noqa: PLC0414 (re-exported)
+from raftctl.cluster.events import Severity
 from raftctl.cluster.names import full_name
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
+from raftctl.secret import Secret
 
 SSH_PORT = 22
 MYSQL_PORT = 3306
@@ -112,6 +114,14 @@ class AdminLogin(msgspec.Struct, frozen=True, kw_only=True):
     password_file: str = ""
 
 
+class Notify(msgspec.Struct, frozen=True, kw_only=True):
+    """The section `notify`. A URL is empty if its template gave nothing. `urls_file` is on the operator's machine."""
+
+    urls: tuple[Secret, ...] = ()
+    urls_file: str = ""
+    level: Severity = Severity.WARNING
+
+
 class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster of an inventory file."""
 
@@ -126,6 +136,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     monitoring: bool
     admin: AdminLogin
     hooks: dict[str, str]
+    notify: Notify = Notify()
     warnings: tuple[str, ...] = ()  # about the inventory that it is from
 
     @property

@@ -23,7 +23,7 @@ class _Unknown(Exception):
 
 
 def filled(value: Any, variables: Mapping[str, Any]) -> Any:
-    """Return `value` with its templates filled in, also inside of mappings."""
+    """Return `value` with its templates filled in, also inside of mappings and lists."""
     return _Filler(variables).try_to_fill(value)
 
 
@@ -44,6 +44,8 @@ class _Filler:
             raise _Unknown
         if isinstance(value, Mapping):
             return {key: self.try_to_fill(inner) for key, inner in value.items()}
+        if isinstance(value, list):
+            return [self.try_to_fill(inner) for inner in value]
         if not isinstance(value, str) or isinstance(value, UnsafeText):
             return value
         if whole := _EXPRESSION.fullmatch(value):

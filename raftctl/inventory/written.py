@@ -6,6 +6,7 @@ from typing import Any
 
 from raftctl.inventory.load import as_written
 from raftctl.inventory.model import ClusterInventory
+from raftctl.inventory.notify_settings import masked
 
 
 def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
@@ -24,6 +25,9 @@ def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
         "mysql.admin_user": cluster.admin.user,
         **({"mysql.admin_password_file": cluster.admin.password_file} if cluster.admin.password_file else {}),
         **{f"hooks.{name}": program for name, program in cluster.hooks.items()},
+        **({"notify.urls": [masked(url) for url in cluster.notify.urls]} if cluster.notify.urls else {}),
+        **({"notify.urls_file": cluster.notify.urls_file} if cluster.notify.urls_file else {}),
+        "notify.level": cluster.notify.level.value,
     }
     nested: dict[str, Any] = {}
     for name, value in flat.items():

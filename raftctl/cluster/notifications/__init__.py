@@ -1,0 +1,1 @@
+"""What to tell people about, when, and in which words. `raftctl.controller.notifications` delivers it."""

@@ -1,0 +1,190 @@
+"""Decide when a receiver gets a message, and what is in it. The leader has one `Teller` for each receiver.
+
+Each event has a time at which it is due. When the first is due, the others that belong to the incident go with it."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftctl.cluster.events import Severity
+from raftctl.cluster.notifications import from_status as issues
+from raftctl.cluster.notifications.from_history import events_after
+from raftctl.cluster.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
+from raftctl.cluster.notifications.model import FAILOVER, RANK, SWITCHOVER, Mark, Message, Occurrence, Problem
+from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
+
+SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
+RETURN_SECONDS: Final = 60.0  # a member that answers again has this long to catch up, before it is told as it is
+SILENT_SECONDS_MIN: Final = 1.0  # a member that has reported since then was only slow to answer
+FLAPS_MAX: Final = 3  # a problem that has ended so often within FLAP_SECONDS must stay away for CALM_SECONDS
+FLAP_SECONDS: Final = 1800.0
+CALM_SECONDS: Final = 300.0
+REMINDER_MS: Final = 7 * 86_400_000
+_AGAIN_SECONDS: Final = 0.25
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Look:
+    """What the controller `me` sees at one moment. `now` is from a monotonic clock, `at_ms` from the wall clock.
+
+    `silent`: the seconds since each member's last report. `patience`: after so many, a member is told as lost.
+    `noticed`: see `events_after`."""
+
+    me: str
+    now: float
+    at_ms: int
+    status: ClusterStatus
+    history: Sequence[HistoryEntry] = ()
+    silent: Mapping[str, float] = dataclasses.field(default_factory=dict)
+    patience: float = BRIEF_SECONDS
+    noticed: Mapping[int, float] = dataclasses.field(default_factory=dict)
+
+    def wall_ms(self, then: float) -> int:
+        return self.at_ms - round((self.now - then) * 1000)
+
+
+class Flaps:
+    """Counts how often each problem has ended."""
+
+    def __init__(self) -> None:
+        self._ends: list[tuple[Key, float]] = []
+
+    def ended(self, key: Key, now: float) -> None:
+        self._ends = [*(end for end in self._ends if now - end[1] < FLAP_SECONDS), (key, now)]
+
+    def quiet_seconds(self, key: Key, now: float) -> float:
+        """Return how long the problem must stay away until it counts as ended."""
+        count = sum(other == key and now - at < FLAP_SECONDS for other, at in self._ends)
+        return CALM_SECONDS if count >= FLAPS_MAX else BRIEF_SECONDS
+
+
+class Teller:
+    """Call `step` when the cluster has news, and at `due_at`. `mark` says what has been told."""
+
+    def __init__(self, mark: Mark, level: Severity) -> None:
+        self.mark = mark
+        self.due_at = math.inf
+        self._level = level
+        self._flaps = Flaps()
+        self._seen: dict[Key, float] = {}  # since when each issue is there
+        self._gone: dict[Key, float] = {}  # since when each told problem is not
+        self._answers: dict[Key, float] = {}  # since when a lost member no longer has the issue that was told
+        self._waiting: dict[str, float] = {}  # since when each event of the history is known, by its id
+
+    def step(self, look: Look) -> Message | None:
+        """Return the message that is due. `look` must be from a leader with a quorum."""
+        now, found = look.now, issues.by_key(look.status)
+        told = {(problem.code, problem.member): problem for problem in self.mark.problems}
+        self._seen = {key: self._seen.get(key, now) for key in found}
+        self._seen |= {k: now - look.silent.get(k[1], 0.0) for k in found if k[0] == IssueCode.MEMBER_UNREACHABLE}
+        events = events_after(look.history, self.mark.index, look.noticed)
+        self._waiting = {event.id: self._waiting.get(event.id, now) for event in events}
+        is_critical = any(code in CRITICAL for code, _ in found)
+        is_failover = any(event.kind == FAILOVER for event in events)
+
+        ends = self._ends(told, found, look)
+        ending = {key for key, at in ends.items() if at <= now or (is_failover and key[0] in CRITICAL)}
+        lost = {member for code, member in told.keys() - ending if code in AWAY}
+        begins = self._begins([key for key in found if key not in told], lost, look)
+        reminded = [key for key in told if key in found and self._is_reminder_due(told[key], look)]
+        times = [*ends.values(), *begins.values(), *(self._due_at(event, lost, is_critical) for event in events)]
+        if not reminded and min(times, default=math.inf) > now:
+            self.due_at = min([*times, *([now + _AGAIN_SECONDS] if is_failover else [])], default=math.inf)
+            return None
+
+        beginning = [key for key, at in begins.items() if at <= now or _goes_along(key, look, events, is_critical)]
+        basis = look.status.cluster, look.status.incarnation, self.mark.serial
+        new = {key: Problem(*key, look.wall_ms(self._seen[key])) for key in beginning}
+        events += [issues.begun(found[key], look.status, new[key].since_ms, basis=basis) for key in beginning]
+        for key in reminded:
+            event = issues.begun(found[key], look.status, told[key].since_ms, basis=basis)
+            events.append(issues.still_there(event, (look.at_ms - told[key].since_ms) / 1000))
+        for key in sorted(ending):
+            at_ms = look.wall_ms(self._gone.get(key, now))
+            events.append(issues.ended(told.pop(key), look.status, at_ms, basis=basis))
+            self._flaps.ended(key, now)
+        message = self._message(events, look)
+        self.mark = Mark(
+            index=max(self.mark.index, look.history[-1].index if look.history else 0),
+            serial=self.mark.serial + (message is not None),
+            at_ms=look.at_ms,
+            problems=(*told.values(), *new.values()),
+        )
+        self.due_at = now + _AGAIN_SECONDS
+        return message
+
+    def _begins(self, keys: list[Key], lost: set[str], look: Look) -> dict[Key, float]:
+        """Return when each new issue is due. What follows from the loss of a member is left out."""
+        away = {member for code, member in self._seen if code in AWAY}
+        is_short = any(code in RETURNING for code, _ in self._seen)
+        due = {}
+        for code, member in keys:
+            is_consequence = code in RETURNING and (member in lost or (member in away and code not in AWAY))
+            if code == IssueCode.MEMBER_UNREACHABLE:
+                due[code, member] = self._seen[code, member] + look.patience
+            elif not is_consequence and not (code == IssueCode.SINGLE_POINT_OF_FAILURE and is_short):
+                seconds = BRIEF_SECONDS if code in URGENT else issues.TRANSIENT_SECONDS
+                due[code, member] = self._seen[code, member] + seconds
+        return due
+
+    def _ends(self, told: Mapping[Key, Problem], found: Mapping[Key, list[Issue]], look: Look) -> dict[Key, float]:
+        """Return when the end of each problem that seems to be over is due."""
+        now, away = look.now, {member for code, member in found if code in AWAY}
+        silent = {member for code, member in found if code == IssueCode.MEMBER_UNREACHABLE}
+        returning = {member for code, member in found if code in RETURNING}
+
+        def is_hidden(code: str, member: str) -> bool:
+            if code in CRITICAL and member != look.status.primary:
+                return False
+            return member in (silent if code in AWAY else away)
+
+        absent = [key for key in told if key not in found and not is_hidden(*key)]
+        late = [key for key in absent if key[0] in AWAY and key[1] in returning]
+        self._answers = {key: self._answers.get(key, now) for key in late}
+        self._gone = {key: self._gone.get(key, now) for key in absent if key not in late}
+        quiet = {key: self._flaps.quiet_seconds(key, now) for key in absent}
+        return {key: at + quiet[key] for key, at in self._gone.items()} | {
+            key: at + max(RETURN_SECONDS, quiet[key]) for key, at in self._answers.items()
+        }
+
+    def _due_at(self, event: Occurrence, lost: set[str], is_critical: bool) -> float:
+        if event.kind in (FAILOVER, SWITCHOVER):
+            seconds = SETTLE_SECONDS if is_critical else 0.0
+        elif event.severity is Severity.CRITICAL:
+            seconds = 0.0
+        else:
+            seconds = RETURN_SECONDS if event.member in lost else BRIEF_SECONDS
+        return self._waiting[event.id] + seconds
+
+    def _is_reminder_due(self, problem: Problem, look: Look) -> bool:
+        weeks_then = max(self.mark.at_ms - problem.since_ms, 0) // REMINDER_MS
+        return (look.at_ms - problem.since_ms) // REMINDER_MS > weeks_then
+
+    def _message(self, events: list[Occurrence], look: Look) -> Message | None:
+        """A message that is sent anyway also has the warnings and the changes of primary below the level."""
+        level = RANK[self._level]
+        if all(RANK[event.severity] < level for event in events):
+            return None
+        shown = [e for e in events if RANK[e.severity] >= min(level, RANK[Severity.WARNING]) or e.kind == SWITCHOVER]
+        return Message(tuple(sorted(shown, key=_order)), issues.situation(look.status, look.me))
+
+
+def _goes_along(key: Key, look: Look, events: Sequence[Occurrence], is_critical: bool) -> bool:
+    """Whether an issue that is not due yet belongs in a message that is sent now."""
+    code, member = key
+    has_failed = any(event.kind == FAILOVER and event.previous_primary == member for event in events)
+    if code == IssueCode.MEMBER_UNREACHABLE:
+        return has_failed or look.silent.get(member, 0.0) >= SILENT_SECONDS_MIN
+    if code == IssueCode.NOT_IN_SYNC_SET:
+        return has_failed
+    return code in URGENT or (code == IssueCode.HELD_BACK and is_critical)
+
+
+def _order(event: Occurrence) -> tuple[bool, int, bool]:
+    rank = RANK[event.severity]
+    is_minor = event.resolved and event.kind not in AWAY
+    return event.kind != FAILOVER, -min(rank, RANK[Severity.WARNING]) if is_minor else -rank, is_minor

@@ -1,0 +1,240 @@
+"""One incident is a few messages, and the next leader goes on where the last one stopped."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raftctl.cluster.events import Event, Severity
+from raftctl.cluster.facts import CertificateFacts, MySQLState
+from raftctl.cluster.notifications import marks, wording
+from raftctl.cluster.notifications.from_history import events_after
+from raftctl.cluster.notifications.model import Mark, Message, Problem
+from raftctl.cluster.notifications.quorum import QuorumTeller
+from raftctl.cluster.notifications.teller import Look, Teller
+from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry, Phase
+from tests.support import member_facts as f
+
+replace = msgspec.structs.replace
+T0_MS = 1_800_000_000_000
+START = Mark(index=10, serial=10, at_ms=T0_MS)
+DAY = 86_400
+
+
+def status(answers, *lost):
+    return f.status_of(members=f.cluster_state().members, answers=answers | dict.fromkeys(lost, "no answer"))
+
+
+def with_db3(**changes):
+    answers = f.healthy()
+    return status(answers | {"db3": f.with_mysql(answers["db3"], replace(answers["db3"].report.mysql, **changes))})
+
+
+def entry(index, kind, ms=0, *, epoch=5, **more):
+    return HistoryEntry(index=index, at_ms=T0_MS + ms, kind=kind, epoch=epoch, by="raftctl", **more)
+
+
+HEALTHY = status(f.healthy())
+FULL = with_db3(disk_full="/var/lib/mysql")
+_AFTER = f.healthy(state=f.cluster_state(primary="db2", sync_set=("db2", "db3")))
+WITHOUT_DB1 = status(f.cut_off(_AFTER, "db1"), "db1")
+DB1_JOINS = status(_AFTER | {"db1": f.with_mysql_state(_AFTER["db1"], MySQLState.JOINING)})
+DB1_IS_BACK = status(f.healthy(state=f.cluster_state(primary="db2")))
+FAILOVER = (
+    entry(11, Event.BEGIN_FAILOVER, before="db1", why="db1 is silent"),
+    entry(12, Event.PROMOTE, 100, member="db2", after="db2", detail={"proof": "replicas-fenced"}),
+    entry(13, Event.OPENED, 200, member="db2", before="db2", after="db2"),
+    entry(14, Event.COMPLETE_PROMOTION, 250, before="db2", after="db2"),
+    entry(15, Event.REJOINED, 300, member="db3"),
+)
+SWITCHOVER = (entry(11, Event.BEGIN_SWITCHOVER, before="db1", member="db2"), *FAILOVER[1:])
+
+
+class Story:
+    """Shows a teller the cluster over time. A member is silent from when it first gives no answer."""
+
+    def __init__(self, teller=None, *, level=Severity.WARNING, me="db2"):
+        self.teller, self.me, self.now, self.messages = teller or Teller(START, level), me, 0.0, []
+        self._silent_since = {}
+
+    def show(self, seen, seconds, history=(), *, step=0.5):
+        """Return the kinds of the events in each new message; "-" marks the end of a problem."""
+        until, told = self.now + seconds, len(self.messages)
+        self._silent_since = {r.name: self._silent_since.get(r.name, self.now) for r in seen.members if not r.via}
+        while self.now < until:
+            silent = {name: self.now - since for name, since in self._silent_since.items()}
+            at_ms = T0_MS + int(self.now * 1000)
+            look = Look(
+                me=self.me, now=self.now, at_ms=at_ms, status=seen, history=history, silent=silent, noticed={5: 1.2}
+            )
+            self.messages += filter(None, [self.teller.step(look)])
+            self.now += step
+        return [["-" * e.resolved + e.kind for e in message.events] for message in self.messages[told:]]
+
+
+def test_a_lost_primary_is_two_messages() -> None:
+    story = Story()
+    assert story.show(HEALTHY, 5) == []
+    assert story.show(WITHOUT_DB1, 0.5, FAILOVER) == [["failover", "member-unreachable"]]
+    history = (*FAILOVER, entry(16, Event.FENCE_FROM_OUTSIDE, member="db1", why="not reached: no route"))
+    assert story.show(WITHOUT_DB1, 600, history, step=5) == []
+    history += (entry(17, Event.UNACKNOWLEDGED_REMOVED, member="db1"), entry(18, Event.ADMIT, member="db1"))
+    assert story.show(DB1_JOINS, 20, history) == []
+    assert story.show(DB1_IS_BACK, 100, history) == [["unacknowledged-removed", "-member-unreachable"]]
+
+    failover, lost = story.messages[0].documents()
+    assert failover | {"id": "", "summary": "", "text": ""} == {
+        "id": "",
+        "kind": "failover",
+        "severity": "critical",
+        "resolved": False,
+        "at": "2027-01-15T08:00:00Z",
+        "summary": "",
+        "text": "",
+        "advice": "",
+        "member": "db2",
+        "previous_primary": "db1",
+        "writes_stopped_seconds": 1.4,
+        "cluster": "orders",
+        "reported_by": "db2",
+        "primary": "db2",
+        "accepts_writes": True,
+        "failures_tolerated": 0,
+        "transactions_at_risk": 0,
+    }
+    body = wording.body(story.messages[0])
+    assert all(part in body for part in (failover["text"], "1.4 s", lost["advice"], story.messages[0].id))
+
+
+def test_a_member_that_does_not_catch_up_is_told_as_it_is() -> None:
+    story = Story()
+    story.show(WITHOUT_DB1, 5, FAILOVER)
+    assert story.show(DB1_JOINS, 200, FAILOVER) == [["not-in-sync-set", "-member-unreachable"]]
+    assert story.show(DB1_IS_BACK, 10, FAILOVER) == [["-not-in-sync-set"]]
+
+
+def test_the_restart_of_a_controller_is_not_told() -> None:
+    story = Story()
+    assert story.show(status(f.healthy(), "db3"), 2) + story.show(HEALTHY, 60) == []
+    assert story.show(status(f.healthy(), "db3"), 3) == [["member-unreachable"]]
+
+
+def test_a_problem_does_not_end_because_its_member_is_lost() -> None:
+    story = Story()
+    assert story.show(FULL, 10) == [["disk-full"]]
+    assert story.show(status(f.healthy(), "db3"), 100) == [["member-unreachable"]]
+    assert story.show(FULL, 10) == [["-member-unreachable"]]
+    assert story.show(HEALTHY, 10) == [["-disk-full"]]
+    assert [message.severity for message in story.messages] == [Severity.WARNING, Severity.WARNING, None, None]
+
+
+def test_a_flapping_problem_goes_quiet_and_each_time_has_its_own_id() -> None:
+    story = Story()
+    told = [kinds for _ in range(30) for kinds in story.show(FULL, 5) + story.show(HEALTHY, 5)]
+    assert told == [["disk-full"], ["-disk-full"]] * 3 + [["disk-full"]]
+    assert story.show(HEALTHY, 400, step=5) == [["-disk-full"]]
+    assert len({message.id for message in story.messages}) == 8
+
+
+def test_certificates_that_expire_are_one_message_a_week() -> None:
+    expiring = CertificateFacts(serial="1", days_left=80, authorities=())
+    seen, story = status({name: replace(one, certificate=expiring) for name, one in f.healthy().items()}), Story()
+    assert story.show(seen, 5) == [["certificate-expires"] * 3]
+    assert story.show(seen, 15 * DAY, step=DAY / 4) == [["certificate-expires"] * 3] * 2
+
+
+@pytest.mark.parametrize(
+    ("level", "expected"),
+    [("info", ["switchover", "disk-full"]), ("warning", ["disk-full"]), ("critical", [])],
+)
+def test_the_level_chooses_the_messages(level, expected) -> None:
+    story = Story(level=Severity(level))
+    assert story.show(DB1_IS_BACK, 10, SWITCHOVER) + story.show(FULL, 10, SWITCHOVER) == [[kind] for kind in expected]
+
+
+def test_a_failover_that_is_stuck_is_told_before_it_ends() -> None:
+    stuck = status(f.cut_off(f.with_state(f.healthy(), primary="", phase=Phase.FAILOVER), "db1"), "db1")
+    story = Story()
+    assert story.show(stuck, 2, FAILOVER[:1]) == [["begin-failover", "no-primary"]]
+    assert story.messages[0].situation.accepts_writes is False
+    assert story.show(stuck, 60, FAILOVER[:1]) == [["member-unreachable"]]
+    assert story.show(WITHOUT_DB1, 60, FAILOVER) == [["failover", "-no-primary"]]
+
+
+def test_only_an_async_failover_says_that_writes_may_be_lost() -> None:
+    lossy = (FAILOVER[0], replace(FAILOVER[1], detail={"proof": "async-majority"}), *FAILOVER[2:])
+    (safe,), (unsafe,) = events_after(FAILOVER, 10, {}), events_after(lossy, 10, {})
+    assert ("No acknowledged write was lost" in safe.text, "are lost" in unsafe.text) == (True, True)
+    assert (safe.writes_stopped_seconds, safe.advice, bool(unsafe.advice)) == (None, "", True)
+
+
+def test_an_election_in_a_group_is_a_failover_unless_it_was_asked_for() -> None:
+    (alone,) = events_after([entry(12, Event.GROUP_ELECTED, before="db1", after="db2")], 10, {5: 6.0})
+    (asked,) = events_after([SWITCHOVER[0], entry(12, Event.GROUP_ELECTED, 300, after="db2", epoch=6)], 10, {5: 6.0})
+    found = [(e.kind, e.previous_primary, e.member, e.writes_stopped_seconds) for e in (alone, asked)]
+    assert found == [("failover", "db1", "db2", 6.0), ("switchover", "db1", "db2", 0.3)]
+
+
+def test_a_failed_hook_is_told_and_an_event_of_a_later_release_is_info() -> None:
+    history = [
+        entry(11, Event.HOOK, why="after_promote: exit status 0"),
+        entry(12, Event.HOOK, why="after_promote: exit status 1: no DNS"),
+        entry(13, "from-a-later-release"),
+    ]
+    found = [(event.kind, event.severity) for event in events_after(history, 10, {})]
+    assert found == [("hook", Severity.WARNING), ("from-a-later-release", Severity.INFO)]
+
+
+def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_id() -> None:
+    first = Story()
+    first.show(WITHOUT_DB1, 5, FAILOVER)
+    detail = marks.as_detail({"mail": first.teller.mark, "chat": START, "hook": first.teller.mark})
+    history = (*FAILOVER, entry(16, Event.NOTIFIED, detail=detail))
+    stored = marks.stored_marks(history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
+    stories = {name: Story(Teller(mark, Severity.WARNING), me="db3") for name, mark in stored.items()}
+    assert {name: story.show(WITHOUT_DB1, 5, history) for name, story in stories.items()} == {
+        "mail": [],
+        "hook": [],
+        "chat": [["failover", "member-unreachable"]],
+        "new": [["member-unreachable"]],
+    }
+    assert stories["chat"].messages[0].id == first.messages[0].id
+    assert stories["mail"].show(DB1_IS_BACK, 5, history) == [["-member-unreachable"]]
+
+
+def test_without_a_usable_mark_only_the_last_minute_is_told() -> None:
+    history = (*FAILOVER, entry(16, Event.NOTIFIED, detail={"chat": "from a later release"}))
+    assert [marks.stored_marks(history, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 16]
+    filler = (entry(17, Event.REJOINED),) * (HISTORY_LIMIT // 2)
+    assert [marks.needs_marks(one) for one in (FAILOVER, history, history + filler)] == [True, False, True]
+
+
+def test_a_problem_that_a_later_release_has_told_ends() -> None:
+    mark = replace(START, problems=(Problem("from-a-later-release", "db9", T0_MS),))
+    assert Story(Teller(mark, Severity.WARNING)).show(HEALTHY, 5) == [["-from-a-later-release"]]
+
+
+def test_whoever_is_left_tells_of_the_quorum_and_of_writes_that_stop() -> None:
+    alone, story = f.leaderless(f.healthy()), Story(QuorumTeller(), me="db1")
+    assert story.show(status(alone, "db2", "db3"), 3) == [["no-quorum"]]
+    fenced = alone | {"db1": f.with_mysql(alone["db1"], f.replica_mysqld(name="db1"))}
+    assert story.show(status(fenced, "db2", "db3"), 60) == [["no-quorum"]]
+    assert story.show(HEALTHY, 60) == [["-no-quorum"]]
+    assert [message.situation.accepts_writes for message in story.messages] == [True, False, True]
+    assert len({message.id for message in story.messages}) == 3
+
+
+@pytest.mark.parametrize(("me", "expected"), [("db2", [["no-quorum"]]), ("db3", [])])
+def test_an_election_gets_time_and_then_one_member_tells(me, expected) -> None:
+    seen, story = status(f.leaderless(f.healthy()), "db1"), Story(QuorumTeller(), me=me)
+    assert (story.show(seen, 8), story.show(seen, 60)) == ([], expected)
+
+
+def test_a_server_s_text_adds_no_line_or_markup_and_leaves_room_for_the_id() -> None:
+    story = Story()
+    story.show(with_db3(disk_full="/x\nTo do: \x1b[2J<!channel> " + "y" * 5000), 5)
+    (one,) = story.messages
+    many = Message(one.events * 40, one.situation)
+    body = wording.body(many)
+    assert (len(body) < 1800, body.endswith(many.id), "<!" in body, "\x1b" in body) == (True, True, False, False)
+    assert len(wording.body(one).splitlines()) == 5
