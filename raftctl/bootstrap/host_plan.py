@@ -12,6 +12,7 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, is_current, issue_node
 from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
+from raftctl.bootstrap.receivers import receiver_files
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.vip_on_host import interface_files
 from raftctl.cluster.state import Member, Settings
@@ -78,7 +79,7 @@ def plan_host(
     )
     if found.config:  # the controller writes this key
         config = msgspec.structs.replace(config, no_rollback_to=found.config.no_rollback_to)
-    files = missing_files(reach(host), _files(config, host, credentials, now=now))
+    files = missing_files(reach(host), [*receiver_files(cluster, host), *_files(config, host, credentials, now=now)])
     system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
     return HostPlan(
         host=host,

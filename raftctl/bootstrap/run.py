@@ -37,6 +37,7 @@ from raftctl.bootstrap.existing_cluster import (
 from raftctl.bootstrap.host_plan import HostPlan, plan_host
 from raftctl.bootstrap.new_cluster import find_primary, is_in_use, plan_adoption
 from raftctl.bootstrap.primary import FirstPrimary
+from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.rolling import change_in_turn
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
 from raftctl.bootstrap.server_change import ServerChange
@@ -106,6 +107,7 @@ def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> li
     if not failures(findings):
         findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
     findings += check_write_rate(cluster, facts, has_cluster=has_cluster)
+    findings += check_receivers(cluster)
     old = [name for name in new if (cluster.credentials / name).exists() and name.endswith(".crt")]
     if old:
         what = f"{', '.join(old)} in {cluster.credentials}: expired, or valid for less than a year"

@@ -76,7 +76,8 @@ def uninstall(plan: HostPlan) -> None:
     """Undo `install` and `start` on a host that belongs to no working cluster. Raises HostError."""
     layout = HostLayout(plan.host.directory)
     remove_old_controller(plan.host, runs=False)
-    reach(plan.host).run(["rm", "-f", layout.secrets, layout.key, layout.authority], timeout=FILES_SECONDS)
+    files = [layout.secrets, layout.notify, layout.key, layout.authority]
+    reach(plan.host).run(["rm", "-f", *files], timeout=FILES_SECONDS)
     system.remove(plan.host, plan.system)
 
 

@@ -70,7 +70,7 @@ def survey(host: InventoryHost, settings: Settings, *, probes: bool) -> Survey:
     interface = host.vip_interface or settings.vip_interface
     arguments = [settings.vip_address, interface, str(host.mysql_port), host.address, "yes" if probes else ""]
     sources = json.dumps({module.__name__: inspect.getsource(module) for module in _MODULES}).encode()
-    argv = [*_in_its_network(host), python, "-I", "-S", "-c", _SURVEY, *arguments]
+    argv = [*in_its_network(host), python, "-I", "-S", "-c", _SURVEY, *arguments]
     try:
         return from_json(machine.run(argv, data=sources, timeout=COMMAND_SECONDS).stdout, Survey)
     except msgspec.DecodeError as error:
@@ -94,11 +94,13 @@ def leave_for_good(host: InventoryHost) -> None:
     """Let the host keep the VIP after its controller has stopped, or get it back."""
     program = [sys.executable, "-m", "raftctl"] if host.services else [runtime.PROGRAM]
     command = ["controller", "leave-vip", "--take", "--config", HostLayout(host.directory).config]
-    reach(host).run([*_in_its_network(host), *program, *command], timeout=COMMAND_SECONDS)
+    reach(host).run([*in_its_network(host), *program, *command], timeout=COMMAND_SECONDS)
 
 
-def _in_its_network(host: InventoryHost) -> list[str]:
-    """Return what must precede a command for a sandbox's host, which has its supervisor's network namespace."""
+def in_its_network(host: InventoryHost, *, may_share: bool = False) -> list[str]:
+    """Return what must precede a command for a sandbox's host, which has its supervisor's network namespace.
+
+    `may_share`: it is no error if that is the network of this machine."""
     if not host.services:
         return []
     try:
@@ -108,6 +110,8 @@ def _in_its_network(host: InventoryHost) -> list[str]:
             pid = _PEER.unpack(supervisor.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))[0]
         space = Path(f"/proc/{pid}/ns/net")
         if space.readlink() == Path("/proc/self/ns/net").readlink():
+            if may_share:
+                return []
             raise HostError(f"{host.name} has no network of its own", hint="create a sandbox with --network netns")
     except OSError as error:
         raise HostError(f"{host.name}: its supervisor does not answer: {error.strerror or error}") from None

@@ -141,6 +141,15 @@ def release_vip(config: Config) -> None:
     release_for_good(VipFiles(load(config).directory))
 
 
+@app.command("notify-test", hidden=True)
+def notify_test(config: Config) -> None:
+    """Send a test message to this host's receivers. Print each one's error as JSON."""
+    from raftctl.cluster.codec import to_json
+    from raftctl.controller.notifications.trial import send_trial
+
+    typer.echo(to_json(send_trial(config)))
+
+
 @app.command("pre-stop")
 def pre_stop(
     config: Config,

@@ -11,6 +11,7 @@ import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from raftctl.cluster.events import Event
 from raftctl.controller import rollback_guard
 from raftctl.controller.api.api_port import serving
 from raftctl.controller.api.routes import Api
@@ -20,7 +21,10 @@ from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.process.sd_notify import keep_alive, notify
 from raftctl.controller.process.tasks import retried, set_rounds
 from raftctl.errors import RaftctlError
+from raftctl.inventory.notify_settings import Receivers
 from raftctl.member_files.config import ControllerConfig, Secrets, load, load_secrets
+from raftctl.member_files.layout import HostLayout
+from raftctl.member_files.notify import ON_EVENT, load_receivers
 
 logger = logging.getLogger(__name__)
 
@@ -61,6 +65,7 @@ async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path:
         stopping = asyncio.create_task(stop.wait())
         superseded = asyncio.create_task(node.superseded.wait())
         watchdog = asyncio.create_task(keep_alive())
+        notifying = asyncio.create_task(_notify(node, config_path))
         notify("READY=1")
         await asyncio.wait({running, stopping, superseded}, return_when=asyncio.FIRST_COMPLETED)
         if superseded.done():
@@ -69,11 +74,25 @@ async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path:
             logger.info("stopping")
             await node.role_hooks.leave()  # in a shutdown, the network goes next
             node.leave()
-        for task in (running, stopping, superseded, watchdog):
+        for task in (running, stopping, superseded, watchdog, notifying):
             task.cancel()
         notify("STOPPING=1")
         with contextlib.suppress(asyncio.CancelledError):
             await _result(running, config)
+
+
+async def _notify(node: Node, config_path: Path) -> None:
+    """Send notifications, if there is a receiver. The controller works without them."""
+    try:
+        wanted = load_receivers(HostLayout(str(config_path.parent)).notify)
+    except RaftctlError as error:
+        logger.error("no notifications go to URLs: %s; %s", error, error.hint)
+        node.history.add(Event.NOTIFY_FAILED, f"{error}; {error.hint}")
+        wanted = Receivers()
+    if wanted.urls or ON_EVENT in node.config.hooks:
+        from raftctl.controller.notifications import notifier
+
+        await notifier.notify(node, wanted)
 
 
 async def _result(running: asyncio.Task[None], config: ControllerConfig) -> None:

@@ -50,7 +50,7 @@ class HookLauncher:
     directory: Path
     with_systemd: bool = False
 
-    def run(self, name: str, program: str, variables: Mapping[str, str], seconds: float) -> Outcome:
+    def run(self, name: str, program: str, variables: Mapping[str, str], seconds: float, *, stdin: str = "") -> Outcome:
         """Run `program`, and kill it with its children after `seconds`. Never raises."""
         path = self.directory / name
         search = {} if self.with_systemd else {"PATH": os.environ.get("PATH", os.defpath)}
@@ -58,6 +58,7 @@ class HookLauncher:
             "program": program,
             "variables": {**search, **variables},
             "seconds": seconds,
+            "stdin": stdin,
             "inherits": self.with_systemd,
         }
         try:

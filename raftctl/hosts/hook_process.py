@@ -37,7 +37,8 @@ def main(path: str) -> int:
             del inherited["LC_CTYPE"]
         _write(path, NO_STATUS, "interrupted")
         try:
-            status, output = _run(request["program"], inherited | request["variables"], request["seconds"])
+            environment = inherited | request["variables"]
+            status, output = _run(request["program"], environment, request["seconds"], request.get("stdin", ""))
         except (OSError, ValueError) as error:
             _write(path, NO_STATUS, f"cannot run it: {getattr(error, 'strerror', None) or error}")
             return 0
@@ -50,12 +51,12 @@ def main(path: str) -> int:
         return 0
 
 
-def _run(program: str, environment: dict[str, str], seconds: float) -> tuple[int | None, bytes]:
+def _run(program: str, environment: dict[str, str], seconds: float, stdin: str) -> tuple[int | None, bytes]:
     """Return the exit status, None after the deadline, and the end of the output."""
     deadline = time.monotonic() + seconds
     pipe, writing = os.pipe()
     process = subprocess.Popen(
-        [program], env=environment, stdin=subprocess.DEVNULL, stdout=writing, stderr=writing, start_new_session=True
+        [program], env=environment, stdin=_file_with(stdin), stdout=writing, stderr=writing, start_new_session=True
     )
     output = b""
     while True:
@@ -73,6 +74,15 @@ def _run(program: str, environment: dict[str, str], seconds: float) -> tuple[int
         with contextlib.suppress(OSError):
             subprocess.Popen(["/bin/cat"], stdin=pipe, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     return status, output
+
+
+def _file_with(text: str) -> int:
+    """Return a file in memory. Writing to a pipe would block if the program does not read it."""
+    if not text:
+        return subprocess.DEVNULL
+    descriptor = os.memfd_create("stdin")
+    os.pwrite(descriptor, text.encode(), 0)
+    return descriptor
 
 
 def _write(path: str, status: int, text: str) -> None:

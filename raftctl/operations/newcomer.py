@@ -202,7 +202,7 @@ def retire(cluster: ClusterInventory, name: str) -> None:
     answer. raftctl is stopped even then."""
     host = located(cluster.host(name))  # before its configuration is deleted
     layout = HostLayout(host.directory)
-    files = [layout.config, layout.secrets, layout.key, layout.certificate]
+    files = [layout.config, layout.secrets, layout.notify, layout.key, layout.certificate]
     reach(host).run(["rm", "-f", *files], timeout=FILES_SECONDS)
     try:
         if host.has_mysql:

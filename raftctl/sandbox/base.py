@@ -21,6 +21,7 @@ from raftctl.hosts.services import ServiceManager, Unit, pause
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.layout import Layout
+from raftctl.sandbox.mysqld import write_private
 from raftctl.sandbox.network import cuts
 
 CALL_S: Final = 5.0  # one request to a host's service manager
@@ -127,8 +128,8 @@ class AnySandbox(abc.ABC):
             self.down(purge=False)
 
     def write_inventory(self) -> None:
-        """Write DIR/inventory.yaml."""
-        self.inventory.write_text(layouts.inventory(self.directory, self.layout))
+        """Write DIR/inventory.yaml. It may have notification URLs, which are secrets."""
+        write_private(self.inventory, layouts.inventory(self.directory, self.layout))
 
     def add(self, *, witness: bool, progress: Progress = ignore_progress) -> str:
         """Add a host to the sandbox and its inventory, start it, and return its name.

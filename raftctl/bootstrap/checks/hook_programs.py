@@ -11,7 +11,7 @@ from raftctl.bootstrap.checks.finding import Finding, passed, warning
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.hosts.base import Host
 
-_ON_A_WITNESS: Final = ("fence",)
+_ON_A_WITNESS: Final = ("fence", "on_event")
 
 # It follows the path as the kernel does, because whoever can change a directory or a link on the way can replace the
 # program. In a sticky directory, such as /tmp, others can only create what is missing. An ACL shows as group bits.

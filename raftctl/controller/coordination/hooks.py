@@ -1,7 +1,8 @@
 """Run one of the operator's programs (hooks), with the variables that all of them get.
 
 Other modules decide when: `role_hooks` for `after_promote` and `after_demote`, `switchover_hook` for
-`before_switchover`, and `outside_fencing` for `fence`. They also write the result to the history."""
+`before_switchover`, and `outside_fencing` for `fence`. They also write the result to the history.
+`raftctl.controller.notifications` runs `on_event`."""
 
 from __future__ import annotations
 
@@ -41,12 +42,14 @@ class Hooks:
             launcher = HookLauncher(Path(config.directory) / "hook-runs")
         return cls(me=config.node, cluster=config.cluster, programs=config.hooks, launcher=launcher)
 
-    async def run(self, event: str, state: ClusterState, about: Mapping[str, str], *, name: str = "") -> Outcome:
+    async def run(
+        self, event: str, state: ClusterState, about: Mapping[str, str], *, name: str = "", stdin: str = ""
+    ) -> Outcome:
         """Run the program of `event`, with the variables `about` besides the usual ones. Never raises.
 
         A `name` from `run_name` lets a later controller `collect` the result. Cancelling does not end the program."""
         program, variables = self.programs[event], self._variables(event, state) | dict(about)
-        run = partial(self.launcher.run, name or run_name(event), program, variables, self.timeout)
+        run = partial(self.launcher.run, name or run_name(event), program, variables, self.timeout, stdin=stdin)
         outcome = await in_own_thread(run)
         logger.info("hook %s (%s): %s", event, program, outcome.text)
         return outcome

@@ -1,0 +1,220 @@
+"""Watch the cluster, and put what is to be told into the receivers' outboxes.
+
+The leader tells everything but a lost quorum. It stores in the history what has been delivered, so the next leader
+repeats the rest. Nothing else in the controller waits for this task, and an error in it ends nothing else."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from raftctl.cluster.commands import Record
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MemberFacts, Outlook
+from raftctl.cluster.notifications import marks, wording
+from raftctl.cluster.notifications.from_status import BRIEF_SECONDS
+from raftctl.cluster.notifications.model import Message
+from raftctl.cluster.notifications.quorum import QuorumTeller
+from raftctl.cluster.notifications.teller import Look, Teller
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.status import Answer, build_status
+from raftctl.controller.coordination.hooks import Hooks
+from raftctl.controller.node import Node
+from raftctl.controller.notifications.outages import Outages
+from raftctl.controller.notifications.outbox import Outbox
+from raftctl.controller.notifications.receivers import Receiver, receivers_of
+from raftctl.controller.process import clock
+from raftctl.controller.process.tasks import ROUND_SECONDS, rest, wait_for
+from raftctl.inventory.notify_settings import Receivers
+from raftctl.planner.reports import news
+
+logger = logging.getLogger(__name__)
+
+ASK_SECONDS: Final = 0.5
+LOOK_SECONDS: Final = 5.0  # without news; this finds what the members do not report at once, such as lag
+LEADERLESS_SECONDS: Final = 2.0  # between two looks, once there has been no leader for a while
+CHANGE_SECONDS: Final = 1.5  # a change of primary is not disturbed by questions for this long
+START_SECONDS: Final = 15.0  # hosts that start together have this long to find each other
+GATHER_SECONDS: Final = 2.0  # one history entry stands for the deliveries that end within this time
+RETRY_SECONDS: Final = 10.0
+_CALM: Final = (Phase.STEADY, Phase.PREPARING)
+
+
+async def notify(node: Node, wanted: Receivers) -> None:
+    """Run until cancelled."""
+    receivers = receivers_of(wanted, Hooks.of(node.config), lambda: node.state)
+    logger.info("notifications go to %s", ", ".join(receiver.name for receiver in receivers))
+    notifier = Notifier(node, receivers)
+    while True:
+        try:
+            await notifier.run()
+        except Exception:
+            logger.exception("notifications have failed because of a bug in raftctl; please report this traceback")
+        await asyncio.sleep(RETRY_SECONDS)
+
+
+class Notifier:
+    def __init__(self, node: Node, receivers: Sequence[Receiver]) -> None:
+        self._node = node
+        self._outboxes = {
+            receiver.name: Outbox(
+                receiver=receiver,
+                delivered=partial(self._delivered, receiver.name),
+                failing=partial(node.history.add, Event.NOTIFY_FAILED),
+                clock=clock.now,
+            )
+            for receiver in receivers
+        }
+        self._started_at = self._calm_at = clock.now()
+        self._led_at = self._counted_at = -math.inf  # when there last was a leader; when the voters were last counted
+        self._outages = Outages(node.leader.book)
+        self._quorum = QuorumTeller()
+        self._tellers: dict[str, Teller] = {}
+        self._term = 0  # in which this controller made the tellers
+        self._looked: tuple[object, float] = (None, -math.inf)  # the news at the last look, and its time
+        self._unstored: dict[str, Message] = {}  # each receiver's last message that the stored marks lack
+        self._store = asyncio.Event()
+        node.log.listen(self._state_changed)
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            for outbox in self._outboxes.values():
+                tasks.create_task(outbox.run())
+            tasks.create_task(self._keep_marks())
+            while True:
+                await rest(ROUND_SECONDS)
+                if self._node.started:
+                    await self._round()
+
+    def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
+        self._outages.state_changed(before, after, clock.now(), leads=self._node.leader.is_current)
+
+    async def _round(self) -> None:
+        node, now, raft = self._node, clock.now(), self._node.raft.status()
+        self._outages.watch(node.state.primary, now)
+        if node.state.phase in _CALM:
+            self._calm_at = now
+        if raft.leader:
+            self._led_at = now
+            self._quorum.has_quorum()
+        if self._tellers and raft.leader and raft.term != self._term:
+            self._tellers, self._unstored = {}, {}
+            for outbox in self._outboxes.values():
+                outbox.leave_to_the_leader()
+        # A host with an empty log is still being set up.
+        may_miss = self._led_at > -math.inf or (raft.last_index > 0 and now - self._started_at >= START_SECONDS)
+        if self._quorum.problem or (may_miss and not raft.leader):
+            await self._tell_of_the_quorum(now)
+        is_changing = node.state.epoch <= 1 or now - self._calm_at < CHANGE_SECONDS  # the first epoch is bootstrap's
+        if node.leader.is_current and (node.state.phase in _CALM or not is_changing):
+            await self._tell_as_the_leader()
+
+    async def _tell_of_the_quorum(self, now: float) -> None:
+        if now - self._led_at > START_SECONDS and now - self._counted_at < LEADERLESS_SECONDS:
+            return
+        self._counted_at = now
+        if message := self._quorum.step(await self._look()):
+            for outbox in self._outboxes.values():
+                outbox.add(message)
+
+    async def _tell_as_the_leader(self) -> None:
+        node, now = self._node, clock.now()
+        if not self._tellers:
+            stored = marks.stored_marks(node.state.history, self._outboxes, _wall_ms())
+            self._tellers = {name: Teller(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()}
+            self._term, self._looked = node.raft.status().term, (None, -math.inf)
+        latest = self._news(now)
+        due_at = min(self._looked[1] + LOOK_SECONDS, *(teller.due_at for teller in self._tellers.values()))
+        if latest == self._looked[0] and now < due_at:
+            return
+        stage = node.state.epoch, node.state.phase
+        look = await self._look()
+        if not look.status.quorum.ok or not node.leader.is_current:
+            return
+        if (node.state.epoch, node.state.phase) != stage:  # the answers are from before that
+            return
+        self._looked = latest, now
+        for name, teller in self._tellers.items():
+            before = teller.mark
+            if message := teller.step(look):
+                self._outboxes[name].add(message, before)
+        if marks.needs_marks(look.history):
+            self._store.set()
+
+    def _news(self, now: float) -> object:
+        """Return a value that changes when the status may have a new urgent issue. It asks nobody."""
+        state, book = self._node.state, self._node.leader.book
+        reports = [report for name in state.members if (report := book.latest(name))]
+        return (
+            self._node.log.applied_index,
+            [news(report, state.settings.deaf_seconds) for report in reports],
+            [(report.vip, report.mysql.disk_full, report.mysql.disk_stalled) for report in reports if report.mysql],
+            [seconds >= self._patience for seconds in self._silent(now).values()],
+        )
+
+    @property
+    def _patience(self) -> float:
+        return max(BRIEF_SECONDS, self._node.state.settings.silence_deadline)
+
+    def _silent(self, now: float) -> dict[str, float]:
+        return {name: min(self._node.leader.book.age(name, now), now - self._started_at) for name in self._node.members}
+
+    async def _look(self) -> Look:
+        node, members = self._node, self._node.members
+        peers = [name for name in members if name != node.name]
+        found = await asyncio.gather(*(node.questions.facts_of(name, ASK_SECONDS) for name in peers))
+        own, now = node.facts(), clock.now()
+        silent = self._silent(now)
+        answers: dict[str, Answer] = {node.name: own}
+        for name, answer in zip(peers, found, strict=True):
+            answers[name] = f"{node.name} gets no answer from it" if isinstance(answer, str) else answer
+        outlooks = (one.outlook for one in answers.values() if isinstance(one, MemberFacts) and one.outlook)
+        outlook = next(outlooks, Outlook())  # the leader has worked it out already
+        status = build_status(members=members, answers=answers, foresee=lambda *_: outlook, cluster=node.config.cluster)
+        return Look(
+            me=node.name,
+            now=now,
+            at_ms=_wall_ms(),
+            status=status,
+            history=node.state.history,
+            silent=silent,
+            patience=self._patience,
+            noticed=self._outages.noticed,
+        )
+
+    # --- the marks in the history ----------------------------------------------------------------------
+
+    def _delivered(self, receiver: str, message: Message) -> None:
+        self._unstored[receiver] = message
+        self._store.set()
+
+    async def _keep_marks(self) -> None:
+        while True:
+            await wait_for(self._store, RETRY_SECONDS if self._unstored else None)
+            until = clock.now() + GATHER_SECONDS
+            while clock.now() < until and any(box.is_trying for box in self._outboxes.values()):  # noqa: ASYNC110
+                await asyncio.sleep(ROUND_SECONDS / 5)
+            self._store.clear()
+            is_needed = self._unstored or marks.needs_marks(self._node.state.history)
+            if is_needed and self._tellers and self._node.leader.is_current:
+                await self._store_marks()
+
+    async def _store_marks(self) -> None:
+        node, sent = self._node, dict(self._unstored)
+        told = {name: self._outboxes[name].mark or teller.mark for name, teller in self._tellers.items()}
+        why = f"notifications go to {', '.join(told)}"
+        if sent:
+            why = f"sent to {', '.join(sent)}: {wording.title(max(sent.values(), key=lambda one: len(one.events)))}"
+        epoch, detail = node.state.epoch, marks.as_detail(told)
+        record = Record(kind=Event.NOTIFIED, member=node.name, epoch=epoch, why=why, detail=detail)
+        if (await node.commit(record)).applied:
+            self._unstored = {name: one for name, one in self._unstored.items() if sent.get(name) is not one}
+
+
+def _wall_ms() -> int:
+    return int(time.time() * 1000)
