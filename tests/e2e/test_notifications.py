@@ -8,6 +8,7 @@ import time
 from types import SimpleNamespace
 
 import pytest
+import yaml
 
 from raftctl.sandbox.cluster import Target
 from tests.support.hook_programs import a_program, lines_of
@@ -133,3 +134,22 @@ def test_each_host_sends_a_test_message_and_no_url_is_shown(stage, receivers) ->
     ]
     holders = {(path.name, stat.S_IMODE(path.stat().st_mode)) for path in files if TOKEN.encode() in path.read_bytes()}
     assert holders == {("notify.json", 0o600), ("inventory.yaml", 0o600), ("sandbox.json", 0o600)}
+
+
+def test_a_running_mysql_group_gets_notifications_and_tells_its_failover(distribution, tmp_path) -> None:
+    with a_webhook() as chat, start_stage(namespaces=False, settings=("engine=group",)) as group:
+        urls, inventory = tmp_path / "urls", yaml.safe_load(group.sandbox.inventory.read_text())
+        urls.touch(mode=0o600)
+        urls.write_text(chat.url)
+        (cluster,) = inventory["all"]["children"].values()
+        cluster["vars"]["raftctl"]["notify"] = {"urls_file": str(urls), "level": "critical"}
+        group.sandbox.inventory.write_text(yaml.safe_dump(inventory))
+        done = group.raftctl("bootstrap", "--yes")
+        assert done.returncode == 0, done
+
+        old = group.healthy_primary()
+        began = time.monotonic()
+        group.sandbox.kill(old, Target.MYSQLD, restart=False)
+        event, _ = told(chat, "failover", group.wait_new_primary(old).primary, since=began)
+        print("", *(message["title"] for message in chat.accepted), sep="\n")
+        assert (event["previous_primary"], event["writes_stopped_seconds"] > 0) == (old, True)

@@ -34,8 +34,8 @@ class QuorumTeller:
     def step(self, look: Look) -> Message | None:
         """Return the message that is due."""
         situation = issues.situation(look.status, look.me)
-        event = self._back(look) if look.status.quorum.ok else self._lost(look, situation)
-        return event and Message((event,), situation)
+        event = self._back(look, situation) if look.status.quorum.ok else self._lost(look, situation)
+        return Message((event,), situation) if event else None
 
     def _lost(self, look: Look, situation: Situation) -> Occurrence | None:
         status, self._back_at = look.status, None
@@ -63,14 +63,18 @@ class QuorumTeller:
             text += f" {look.me} does not reach {', '.join(missing)}."
         if len(missing) >= status.quorum.required:
             text += " If those still reach each other, they go on and send their own message."
-        return msgspec.structs.replace(event, text=text)
+        if situation.accepts_writes:
+            text += f" Writes go on only while enough replicas reach {situation.primary}."
+        summary = event.summary + (", writes have stopped" if situation.accepts_writes is False else "")
+        return msgspec.structs.replace(event, summary=summary, text=text)
 
-    def _back(self, look: Look) -> Occurrence | None:
+    def _back(self, look: Look, situation: Situation) -> Occurrence | None:
         self._lost_at = None
         if self.problem is None:
             return None
         self._back_at = look.now if self._back_at is None else self._back_at
-        if look.now - self._back_at < self._flaps.quiet_seconds(_KEY, look.now):
+        resuming = 0.0 if situation.accepts_writes else issues.TRANSIENT_SECONDS
+        if look.now - self._back_at < max(resuming, self._flaps.quiet_seconds(_KEY, look.now)):
             return None
         problem, self.problem = self.problem, None
         self._flaps.ended(_KEY, look.now)

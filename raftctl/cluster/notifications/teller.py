@@ -9,7 +9,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from raftctl.cluster.events import Severity
+from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.notifications import from_status as issues
 from raftctl.cluster.notifications.from_history import events_after
 from raftctl.cluster.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
@@ -184,7 +184,5 @@ def _goes_along(key: Key, look: Look, events: Sequence[Occurrence], is_critical:
     return code in URGENT or (code == IssueCode.HELD_BACK and is_critical)
 
 
-def _order(event: Occurrence) -> tuple[bool, int, bool]:
-    rank = RANK[event.severity]
-    is_minor = event.resolved and event.kind not in AWAY
-    return event.kind != FAILOVER, -min(rank, RANK[Severity.WARNING]) if is_minor else -rank, is_minor
+def _order(event: Occurrence) -> tuple[bool, bool, int, bool]:
+    return event.kind != FAILOVER, event.kind == Event.NOTIFY_FAILED, -RANK[event.severity], event.resolved

@@ -36,6 +36,8 @@ from raftctl.planner.reports import news
 logger = logging.getLogger(__name__)
 
 ASK_SECONDS: Final = 0.5
+ASK_SILENT_SECONDS: Final = 0.1  # for a member that has sent no report for SILENT_SECONDS
+SILENT_SECONDS: Final = 1.5
 LOOK_SECONDS: Final = 5.0  # without news; this finds what the members do not report at once, such as lag
 LEADERLESS_SECONDS: Final = 2.0  # between two looks, once there has been no leader for a while
 CHANGE_SECONDS: Final = 1.5  # a change of primary is not disturbed by questions for this long
@@ -167,7 +169,9 @@ class Notifier:
     async def _look(self) -> Look:
         node, members = self._node, self._node.members
         peers = [name for name in members if name != node.name]
-        found = await asyncio.gather(*(node.questions.facts_of(name, ASK_SECONDS) for name in peers))
+        quiet = {name for name, seconds in self._silent(clock.now()).items() if seconds >= SILENT_SECONDS}
+        limits = {name: ASK_SILENT_SECONDS if name in quiet else ASK_SECONDS for name in peers}
+        found = await asyncio.gather(*(node.questions.facts_of(name, limits[name]) for name in peers))
         own, now = node.facts(), clock.now()
         silent = self._silent(now)
         answers: dict[str, Answer] = {node.name: own}

@@ -19,7 +19,7 @@ Job = tuple[Secret, Message | None]  # without a message, the URL is only checke
 
 def send(jobs: Sequence[Job]) -> Iterator[tuple[int, str | None]]:
     """Yield the position and the error of each job as soon as it ends. Blocks, and never raises."""
-    request = [{"url": url.reveal(), "letter": message and _letter(message)} for url, message in jobs]
+    request = [{"url": url.reveal(), "letter": _letter(message) if message else None} for url, message in jobs]
     left = set(range(len(jobs)))
     command = [sys.executable, "-P", "-m", apprise_process.__name__]
     try:

@@ -219,6 +219,7 @@ def test_whoever_is_left_tells_of_the_quorum_and_of_writes_that_stop() -> None:
     assert story.show(status(alone, "db2", "db3"), 3) == [["no-quorum"]]
     fenced = alone | {"db1": f.with_mysql(alone["db1"], f.replica_mysqld(name="db1"))}
     assert story.show(status(fenced, "db2", "db3"), 60) == [["no-quorum"]]
+    assert story.show(status(f.healthy() | {"db1": f.with_mysql_state(f.healthy()["db1"], MySQLState.FENCED)}), 9) == []
     assert story.show(HEALTHY, 60) == [["-no-quorum"]]
     assert [message.situation.accepts_writes for message in story.messages] == [True, False, True]
     assert len({message.id for message in story.messages}) == 3
