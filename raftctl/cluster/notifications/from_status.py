@@ -57,6 +57,7 @@ _ENDED: Final[Mapping[str, str]] = {
     IssueCode.NO_QUORUM: "the quorum is back",
     IssueCode.NO_PRIMARY: "there is a primary again",
     IssueCode.PRIMARY_NOT_WRITABLE: "the primary is writable again",
+    IssueCode.PRIMARY_UNREACHABLE: "the primary is reachable again",
     IssueCode.ACKS_SHORT: "writes no longer wait for replicas",
     IssueCode.NOT_IN_SYNC_SET: "{member} is back in the sync set",
     IssueCode.PAUSED: "automatic failover is resumed",

@@ -19,6 +19,7 @@ from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
 RETURN_SECONDS: Final = 60.0  # a member that answers again has this long to catch up, before it is told as it is
+STILL_SERVES_SECONDS: Final = 10.0  # so long, a primary that replicas still reach is no critical problem
 SILENT_SECONDS_MIN: Final = 1.0  # a member that has reported since then was only slow to answer
 FLAPS_MAX: Final = 3  # a problem that has ended so often within FLAP_SECONDS must stay away for CALM_SECONDS
 FLAP_SECONDS: Final = 1800.0
@@ -126,6 +127,8 @@ class Teller:
             is_consequence = code in RETURNING and (member in lost or (member in away and code not in AWAY))
             if code == IssueCode.MEMBER_UNREACHABLE:
                 due[code, member] = self._seen[code, member] + look.patience
+            elif _only_lacks_its_controller((code, member), look):
+                due[code, member] = self._seen[code, member] + STILL_SERVES_SECONDS
             elif not is_consequence and not (code == IssueCode.SINGLE_POINT_OF_FAILURE and is_short):
                 seconds = BRIEF_SECONDS if code in URGENT else issues.TRANSIENT_SECONDS
                 due[code, member] = self._seen[code, member] + seconds
@@ -173,6 +176,12 @@ class Teller:
         return Message(tuple(sorted(shown, key=_order)), issues.situation(look.status, look.me))
 
 
+def _only_lacks_its_controller(key: Key, look: Look) -> bool:
+    """Whether the issue is an unreachable primary whose mysqld seems to work, as in a slow restart of a controller."""
+    sources = {row.mysql.replicating_from for row in look.status.members if row.mysql}
+    return key[0] == IssueCode.PRIMARY_UNREACHABLE and key[1] in sources
+
+
 def _goes_along(key: Key, look: Look, events: Sequence[Occurrence], is_critical: bool) -> bool:
     """Whether an issue that is not due yet belongs in a message that is sent now."""
     code, member = key
@@ -181,6 +190,8 @@ def _goes_along(key: Key, look: Look, events: Sequence[Occurrence], is_critical:
         return has_failed or look.silent.get(member, 0.0) >= SILENT_SECONDS_MIN
     if code == IssueCode.NOT_IN_SYNC_SET:
         return has_failed
+    if _only_lacks_its_controller(key, look):
+        return False
     return code in URGENT or (code == IssueCode.HELD_BACK and is_critical)
 
 

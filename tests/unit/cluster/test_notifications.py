@@ -119,6 +119,11 @@ def test_the_restart_of_a_controller_is_not_told() -> None:
     assert story.show(status(f.healthy(), "db3"), 3) == [["member-unreachable"]]
 
 
+def test_a_slow_restart_of_the_primary_s_controller_is_not_critical() -> None:
+    seen, story = status(f.cut_off(f.healthy(), "db1"), "db1"), Story()
+    assert (story.show(seen, 9), story.show(seen, 9)) == ([["member-unreachable"]], [["primary-unreachable"]])
+
+
 def test_a_problem_does_not_end_because_its_member_is_lost() -> None:
     story = Story()
     assert story.show(FULL, 10) == [["disk-full"]]
@@ -219,7 +224,8 @@ def test_whoever_is_left_tells_of_the_quorum_and_of_writes_that_stop() -> None:
     assert story.show(status(alone, "db2", "db3"), 3) == [["no-quorum"]]
     fenced = alone | {"db1": f.with_mysql(alone["db1"], f.replica_mysqld(name="db1"))}
     assert story.show(status(fenced, "db2", "db3"), 60) == [["no-quorum"]]
-    assert story.show(status(f.healthy() | {"db1": f.with_mysql_state(f.healthy()["db1"], MySQLState.FENCED)}), 9) == []
+    not_yet = f.healthy() | {"db1": f.with_mysql(f.healthy()["db1"], f.replica_mysqld(name="db1"))}
+    assert story.show(status(not_yet), 9) == []
     assert story.show(HEALTHY, 60) == [["-no-quorum"]]
     assert [message.situation.accepts_writes for message in story.messages] == [True, False, True]
     assert len({message.id for message in story.messages}) == 3
