@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from raftctl import __version__
-from raftctl.cli import config, controller, generate, member, rotate
+from raftctl.cli import config, controller, generate, member, notify, rotate
 from raftctl.cli.app import App, Group
 from raftctl.cli.bootstrap import bootstrap
 from raftctl.cli.change_primary import failover, switchover
@@ -126,7 +126,8 @@ app.command("explain")(explain)
 app.command("doctor")(doctor)
 app.command("playbooks")(playbooks)
 app.command("inventory")(inventory)
-for name, group in {"config": config.app, "generate": generate.app, "member": member.app, "rotate": rotate.app}.items():
+_GROUPS = {"config": config, "generate": generate, "member": member, "notify": notify, "rotate": rotate}
+for name, group in ((name, module.app) for name, module in _GROUPS.items()):
     group.callback()(with_options(lambda _: None))
     app.add_typer(group, name=name)
 app.add_typer(controller.app, name="controller", hidden=True)

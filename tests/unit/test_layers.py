@@ -100,6 +100,7 @@ DOORS = {
     "paramiko": {"hosts"},
     "docker": {"sandbox"},
     "aiohttp": {"controller"},
+    "apprise": {"controller"},
     "prometheus_client": {"controller"},
     "cryptography": {"bootstrap", "hosts"},
 }

@@ -27,6 +27,7 @@ READING = {
     "check",
     "history",
     "logs",
+    "notify test",
     "explain",
     "doctor",
     "playbooks",
