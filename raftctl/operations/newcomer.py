@@ -19,6 +19,7 @@ from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.harmless import harmless_among
+from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, install, remove_old_controller, start, stop_units
@@ -68,6 +69,7 @@ class Newcomer:
         ]
         members = Others(servers, are_all=len(servers) == len(hosts))
         findings = check_cluster(alone, {name: self.found}, secrets, repairs=True, members=members)
+        findings += check_receivers(cluster)
         # `require_own_identity` reports a duplicate UUID, with a reason of its own.
         self.findings: list[Finding] = [finding for finding in findings if finding.requirement != "unique-uuid"]
         if failures(self.findings):

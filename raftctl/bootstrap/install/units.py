@@ -131,6 +131,8 @@ KillMode=mixed
 # elections must not wait for other processes; if memory runs out, the kernel kills other processes first
 {_PRIORITY}\
 OOMScoreAdjust=-900
+# the kernel may kill the process that sends notifications: the controller goes on
+OOMPolicy=continue
 {_HARDENING}{file_access(needs)}
 [Install]
 WantedBy=multi-user.target

@@ -62,7 +62,8 @@ def main() -> None:
     signal.alarm(DEADLINE_SECONDS)
     _give_way()
     jobs = json.load(sys.stdin)
-    if authorities := ssl.get_default_verify_paths().cafile:  # a company's own CA is there, and not in certifi
+    paths = ssl.get_default_verify_paths()
+    if authorities := paths.cafile or paths.capath:  # a company's own CA is there, and not in certifi
         os.environ.setdefault("REQUESTS_CA_BUNDLE", authorities)
     import apprise
 

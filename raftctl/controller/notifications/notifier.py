@@ -207,6 +207,7 @@ class Notifier:
             is_needed = self._unstored or marks.needs_marks(self._node.state.history)
             if is_needed and self._tellers and self._node.leader.is_current:
                 await self._store_marks()
+                await asyncio.sleep(RETRY_SECONDS)  # a receiver that catches up must not fill the history
 
     async def _store_marks(self) -> None:
         node, sent = self._node, dict(self._unstored)
