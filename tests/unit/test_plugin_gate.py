@@ -46,7 +46,7 @@ def opened(monkeypatch):
     sessions = []
     monkeypatch.setattr(gates, "connect", lambda *_, **__: sessions.append(Session()) or sessions[-1])
     monkeypatch.setattr(gates, "kill", MagicMock())
-    monkeypatch.setattr(gates.WriteGate, "_await", lambda _self, _session, _state, running: running.result())
+    monkeypatch.setattr(gates.WriteGate, "_await", lambda _self, _session, _state, running, **_: running.result())
     return sessions
 
 

@@ -19,6 +19,9 @@ ALLOWED = {
     "controller/mysqld/scheduled_events.py": "MySQL runs events by the wall clock; no change of primary depends on it",
     "controller/mysqld/group_record.py": "MySQL names a group by the time of its bootstrap; older ones are not judged",
     "controller/certificates.py": "certificates expire by the wall clock; it only warns",
+    "controller/api/metrics.py": "exports timestamps, which Prometheus compares with its own clock",
+    "controller/notifications/notifier.py": "dates messages; no change of primary depends on it",
+    "controller/notifications/trial.py": "dates the test message",
 }
 WALL_CLOCK = {("time", "time"), ("time", "time_ns"), ("datetime", "now"), ("datetime", "utcnow"), ("date", "today")}
 

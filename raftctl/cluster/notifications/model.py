@@ -77,7 +77,7 @@ class Problem(msgspec.Struct, frozen=True, array_like=True):
     since_ms: int
 
 
-class Mark(msgspec.Struct, frozen=True, kw_only=True):
+class Bookmark(msgspec.Struct, frozen=True, kw_only=True):
     """What a receiver has been told. The history stores it, so that the next leader goes on from there.
 
     `index`: of the last history entry that is dealt with. `serial`: grows with each message. `at_ms`: of the last."""

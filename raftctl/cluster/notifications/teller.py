@@ -13,7 +13,7 @@ from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.notifications import from_status as issues
 from raftctl.cluster.notifications.from_history import events_after
 from raftctl.cluster.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
-from raftctl.cluster.notifications.model import FAILOVER, RANK, SWITCHOVER, Mark, Message, Occurrence, Problem
+from raftctl.cluster.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Problem
 from raftctl.cluster.state import HistoryEntry
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 
@@ -66,7 +66,7 @@ class Flaps:
 class Teller:
     """Call `step` when the cluster has news, and at `due_at`. `mark` says what has been told."""
 
-    def __init__(self, mark: Mark, level: Severity) -> None:
+    def __init__(self, mark: Bookmark, level: Severity) -> None:
         self.mark = mark
         self.due_at = math.inf
         self._level = level
@@ -109,7 +109,7 @@ class Teller:
             events.append(issues.ended(told.pop(key), look.status, at_ms, basis=basis))
             self._flaps.ended(key, now)
         message = self._message(events, look)
-        self.mark = Mark(
+        self.mark = Bookmark(
             index=max(self.mark.index, look.history[-1].index if look.history else 0),
             serial=self.mark.serial + (message is not None),
             at_ms=look.at_ms,

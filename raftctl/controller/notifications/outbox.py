@@ -8,7 +8,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from raftctl.cluster.notifications.model import Mark, Message
+from raftctl.cluster.notifications.model import Bookmark, Message
 from raftctl.controller.notifications.receivers import Receiver
 from raftctl.controller.process.tasks import wait_for
 
@@ -24,7 +24,7 @@ FAILURES_IN_ORDER: Final = 3  # after so many, later messages may overtake: the 
 @dataclasses.dataclass(eq=False)
 class _Waiting:
     message: Message
-    before: Mark | None
+    before: Bookmark | None
     since: float
     failures: int = 0
 
@@ -43,7 +43,7 @@ class Outbox:
         self._added = asyncio.Event()
         self._is_failing = False
 
-    def add(self, message: Message, before: Mark | None = None) -> None:
+    def add(self, message: Message, before: Bookmark | None = None) -> None:
         """`before`: the receiver's mark without this message. None if it is not from the leader."""
         parts = [Message((one,), message.situation) for one in message.events] if self.receiver.takes_one else [message]
         self._waiting += [_Waiting(part, before, self.clock()) for part in parts]
@@ -55,7 +55,7 @@ class Outbox:
         self._waiting = [one for one in self._waiting if one.before is None]
 
     @property
-    def mark(self) -> Mark | None:
+    def mark(self) -> Bookmark | None:
         """The mark before the oldest message of the leader that still waits."""
         return next((one.before for one in self._waiting if one.before is not None), None)
 

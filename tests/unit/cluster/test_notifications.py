@@ -9,7 +9,7 @@ from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import CertificateFacts, MySQLState
 from raftctl.cluster.notifications import marks, wording
 from raftctl.cluster.notifications.from_history import events_after
-from raftctl.cluster.notifications.model import Mark, Message, Problem
+from raftctl.cluster.notifications.model import Bookmark, Message, Problem
 from raftctl.cluster.notifications.quorum import QuorumTeller
 from raftctl.cluster.notifications.teller import Look, Teller
 from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry, Phase
@@ -17,7 +17,7 @@ from tests.support import member_facts as f
 
 replace = msgspec.structs.replace
 T0_MS = 1_800_000_000_000
-START = Mark(index=10, serial=10, at_ms=T0_MS)
+START = Bookmark(index=10, serial=10, at_ms=T0_MS)
 DAY = 86_400
 
 

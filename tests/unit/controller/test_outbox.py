@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.notifications.model import Mark, Message
+from raftctl.cluster.notifications.model import Bookmark, Message
 from raftctl.cluster.notifications.wording import trial
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.notifications import outbox
@@ -14,7 +14,7 @@ from raftctl.inventory.notify_settings import Receivers
 from tests.support.hook_programs import a_program, hooks_of, lines_of
 
 FIRST, SECOND, THIRD = (trial("orders", "db1", ms) for ms in range(3))
-MARKS = [Mark(index=number, serial=number, at_ms=0) for number in range(2)]
+MARKS = [Bookmark(index=number, serial=number, at_ms=0) for number in range(2)]
 
 
 class Post:
