@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli import render
+from raftctl.cli import drain, render
 from raftctl.cli.app import App
 from raftctl.cli.bootstrap import show_findings
 from raftctl.cli.changes import DryRun, Yes, approved, show_plan
-from raftctl.cli.completion import members
+from raftctl.cli.drain import Name
 from raftctl.cli.history import why_given_up
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from raftctl.cluster.status_model import ClusterStatus
     from raftctl.operations.newcomer import Newcomer
 
-app = App(help="List, add, remove, repair and change members.\n\nExample: raftctl member list")
+app = App(help="List, add, remove, repair, change and drain members.\n\nExample: raftctl member list")
 
 DECISION_SECONDS = 10.0
 ANSWER_SECONDS = 1.0
@@ -42,7 +42,6 @@ REMOVAL_SECONDS = 120.0
 SEEDING_SECONDS = 24 * 3600.0  # CLONE may take hours to copy the data
 POLL_SECONDS = 0.1
 
-Name = Annotated[str, typer.Argument(metavar="NAME", autocompletion=members, help="The member, as in the inventory.")]
 Until = Callable[["ClusterState"], bool]
 
 
@@ -275,6 +274,10 @@ def set_(
 
     request.carry_out(done, lambda s: done(s) or name in (*s.joining, *s.retiring), REMOVAL_SECONDS)
     request.report(f"{name} now has {', '.join(changes)}: change the inventory too")
+
+
+app.command()(drain.drain)
+app.command()(drain.undrain)
 
 
 def _parse_changes(changes: list[str]) -> dict[str, str | int]:

@@ -2,63 +2,68 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
-
-import typer
+from typing import TYPE_CHECKING
 
 from raftctl.cli.changes import DryRun, show_plan
+from raftctl.cli.maintenance import (
+    DECISION_SECONDS,
+    For,
+    NeverAsks,
+    Reason,
+    Yes,
+    confirm_rise,
+    seconds_of,
+    version_steps,
+)
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.render import result
 
 if TYPE_CHECKING:
     from raftctl.cluster.status_model import ClusterStatus
 
-DECISION_SECONDS = 10.0
-
-Yes = Annotated[bool, typer.Option("--yes", "-y", hidden=True)]  # accepted for consistency; these commands never ask
-Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Reason, shown in status and history.")]
-
 
 @with_options
-def pause(options: Options, reason: Reason = "", dry_run: DryRun = False, yes: Yes = False) -> None:  # noqa: ARG001
-    """Stop automatic failover until `raftctl resume`.
+def pause(
+    options: Options, duration: For = None, reason: Reason = "", dry_run: DryRun = False, yes: Yes = False
+) -> None:
+    """Stop automatic failover, for a time or until `raftctl resume`.
 
-    Use it for maintenance. It affects the whole cluster. Manual switchover and failover still work.
+    Use it for maintenance. It affects the whole cluster. Manual switchover and failover still work. Run it again to
+    change the end.
 
-    Example: raftctl pause --reason "new switch"
+    Example: raftctl pause --for 2h --reason "new switch"
     """
-    _change(options, paused=True, reason=reason, dry_run=dry_run)
+    _change(options, paused=True, seconds=seconds_of(duration), reason=reason, dry_run=dry_run, yes=yes)
 
 
 @with_options
-def resume(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:  # noqa: ARG001
+def resume(options: Options, dry_run: DryRun = False, yes: NeverAsks = False) -> None:
     """Allow automatic failover again after `raftctl pause`.
 
     Example: raftctl resume
     """
-    _change(options, paused=False, reason="", dry_run=dry_run)
+    _change(options, paused=False, seconds=0.0, reason="", dry_run=dry_run, yes=yes)
 
 
-def _change(options: Options, *, paused: bool, reason: str, dry_run: bool) -> None:
+def _change(options: Options, *, paused: bool, seconds: float, reason: str, dry_run: bool, yes: bool) -> None:
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import PauseRequest
+    from raftctl.inventory.fields import format_duration
 
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)
-    done = f"automatic failover of {cluster.name} is {'paused' if paused else 'not paused'}"
-    if now.paused == paused:
-        plan = [f"nothing to do: {done}{_since(now)}"]
-    else:
-        plan = [f"{'pause' if paused else 'resume'} automatic failover of {cluster.name}"]
+    length, rise = (f" for {format_duration(seconds)}", version_steps(now)) if seconds else ("", [])
+    done = f"automatic failover of {cluster.name} is {'paused' if paused else 'not paused'}{length}"
+    changes = now.paused != paused or bool(seconds or (now.pause and now.pause.until))
     if dry_run:
-        show_plan(plan, options.output)
+        step = f"{'pause' if paused else 'resume'} automatic failover of {cluster.name}{length}"
+        show_plan([step, *rise] if changes else [f"nothing to do: {done}{_since(now)}"], options.output)
         return
-    if now.paused != paused:
-        body = PauseRequest(by=requester(), reason=reason)
-        timeout = options.timeout or DECISION_SECONDS
-        cluster.post(now, "/v1/pause" if paused else "/v1/resume", body, timeout)
-    text = done + (_since(now) if now.paused == paused else "")
-    result([text], {"paused": paused, "changed": now.paused != paused}, options.output)
+    if changes:
+        confirm_rise(rise, options.output, yes=yes)
+        body = PauseRequest(by=requester(), reason=reason, seconds=seconds)
+        cluster.post(now, "/v1/pause" if paused else "/v1/resume", body, options.timeout or DECISION_SECONDS)
+    result([done + ("" if changes else _since(now))], {"paused": paused, "changed": changes}, options.output)
 
 
 def _since(now: ClusterStatus) -> str:

@@ -102,7 +102,8 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
         if not any(str(one) in issue.text for issue in status.issues)
     ]
     notices = [Text(text) for text in wording.notices(status)]
-    pending = [Text(text, "yellow") for text in (*wording.mixed_versions(status), *wording.pending_restarts(status))]
+    unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))
+    pending = [Text(text, "yellow") for text in unfinished]
     below = [*issues, *notices, *outsiders, *pending, *saved]
     where = status.durability.acknowledge_from if status.durability.required_acks else None
     note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")
@@ -154,6 +155,7 @@ def summary_text(status: ClusterStatus) -> str:
     ]
     if risk.waiting_commits:
         parts.append(f"{count(risk.waiting_commits, 'commit')} waiting")
+    parts += [f"{row.name} drained" for row in status.members if row.drained_until]
     if status.pause is not None:
         parts.append("automatic failover paused")
     elif status.failover_automatic is False:

@@ -6,12 +6,13 @@ from typing import Final
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.maintenance import NO_END
 from raftctl.cluster.state import HistoryEntry
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
 
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"
-_TOLD_WITH_DETAIL: Final = (Event.CHANGE_SETTINGS, Event.SET_MEMBER)  # only `detail` says what was changed
+_TOLD_WITH_DETAIL: Final = (Event.CHANGE_SETTINGS, Event.SET_MEMBER, Event.PAUSE, Event.DRAIN)
 
 
 def count(number: int, noun: str) -> str:
@@ -57,6 +58,16 @@ def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
 
 def notices(status: ClusterStatus) -> list[str]:
     return [f"{', '.join(one.members)}: {one.text} ({one.requirement})" for one in status.notices]
+
+
+def drain_text(row: MemberRow) -> str:
+    end = f"`raftctl member undrain {row.name}`" if row.drained_until == NO_END else row.drained_until
+    return f"{row.name} is drained until {end}" + (f": {row.drain_reason}" if row.drain_reason else "")
+
+
+def drains(status: ClusterStatus) -> list[str]:
+    """Return a line for each drained member. That is no issue: a nightly backup must not alarm anybody."""
+    return [drain_text(row) for row in status.members if row.drained_until]
 
 
 def mixed_versions(status: ClusterStatus) -> list[str]:

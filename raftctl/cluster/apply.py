@@ -12,12 +12,12 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster import group, membership, semi_sync, timers
+from raftctl.cluster import group, maintenance, membership, semi_sync, timers
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.history_size import history_with
 from raftctl.cluster.rejection import Rejection
-from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEntry, MemberRole, Pause, Phase
+from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEntry, MemberRole, Phase
 from raftctl.cluster.versions import unwrap
 
 replace = msgspec.structs.replace
@@ -142,6 +142,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         leaving="",  # membership changes from before the disaster must be requested again
         retiring=(),
         rebuilds={},
+        drains={},
         xcom_addresses={},  # these addresses belonged to the lost MySQL group
     )
 
@@ -179,18 +180,6 @@ def _raise_version(state: ClusterState, command: c.RaiseVersion) -> ClusterState
     return replace(state, cluster_version=command.version, raised_by=command.program)
 
 
-def _pause(state: ClusterState, command: c.PauseFailover) -> ClusterState | Rejection:
-    if state.paused is not None:
-        return Rejection.NOTHING_TO_DO
-    return replace(state, paused=Pause(command.reason, command.by, command.at_ms))
-
-
-def _resume(state: ClusterState, _: c.ResumeFailover) -> ClusterState | Rejection:
-    if state.paused is None:
-        return Rejection.NOTHING_TO_DO
-    return replace(state, paused=None)
-
-
 def _learn_certificate(state: ClusterState, command: c.LearnCertificate) -> ClusterState | Rejection:
     shown = command.certificate
     if command.member not in state.members or state.members[command.member].mysql is None:
@@ -221,8 +210,7 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.AdvanceTimers: timers.advance,
     **membership.HANDLERS,
     c.RaiseVersion: _raise_version,
-    c.PauseFailover: _pause,
-    c.ResumeFailover: _resume,
+    **maintenance.HANDLERS,
     c.LearnCertificate: _learn_certificate,
     c.Record: _record,
 }
@@ -276,6 +264,8 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
         case c.SetMember():
             wanted = {"role": command.role, "zone": command.zone, "priority": command.priority}
             return {name: str(value) for name, value in wanted.items() if value is not None}
+        case c.PauseFailover() | c.DrainMember() if command.seconds:
+            return {"until": maintenance.utc(maintenance.until_ms(command))}
         case c.ShrinkSyncSet():
             return {"required_acks": command.required_acks}
         case c.ChangeAcks():

@@ -14,6 +14,7 @@ import msgspec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import (
     FIRST_CLUSTER_VERSION,
+    MAINTENANCE_VERSION,
     TIMERS_VERSION,
     Engine,
     Member,
@@ -48,7 +49,7 @@ class Proof(enum.StrEnum):
 class Command(msgspec.Struct, frozen=True, kw_only=True, tag_field="command"):
     """Base of all commands.
 
-    `at_ms`: the proposer's wall clock, for display only. `by`: who asked ("raftctl" for automatic decisions)."""
+    `at_ms`: the proposer's wall clock. `by`: who asked ("raftctl" for automatic decisions)."""
 
     at_ms: int = 0
     by: str = "raftctl"
@@ -316,11 +317,43 @@ class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise-version"):
 
 
 class PauseFailover(Command, frozen=True, kw_only=True, tag="pause"):
+    """Pause automatic failover for `seconds`; 0 means no end. In a pause, this replaces its end."""
+
     reason: str
+    seconds: float = 0.0
+
+    @property
+    def needs_version(self) -> int:
+        return MAINTENANCE_VERSION if self.seconds else FIRST_CLUSTER_VERSION
 
 
 class ResumeFailover(Command, frozen=True, kw_only=True, tag="resume"):
-    pass
+    """End the pause. With `due_ms`, only if that is still its end: an operator may just have extended it."""
+
+    due_ms: int = 0
+
+
+class DrainMember(Decision, frozen=True, kw_only=True, tag="drain"):
+    """Drain a member for `seconds`; 0 means no end. For a drained member, this replaces the end."""
+
+    member: str
+    seconds: float = 0.0
+    reason: str = ""
+
+    @property
+    def needs_version(self) -> int:
+        return MAINTENANCE_VERSION
+
+
+class Undrain(Command, frozen=True, kw_only=True, tag="undrain"):
+    """End a member's drain. `due_ms` is as in ResumeFailover."""
+
+    member: str
+    due_ms: int = 0
+
+    @property
+    def needs_version(self) -> int:
+        return MAINTENANCE_VERSION
 
 
 class LearnCertificate(Command, frozen=True, kw_only=True, tag="learn-certificate"):
@@ -371,6 +404,8 @@ AnyCommand = (
     | RaiseVersion
     | PauseFailover
     | ResumeFailover
+    | DrainMember
+    | Undrain
     | LearnCertificate
     | Record
 )

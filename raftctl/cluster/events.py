@@ -60,6 +60,8 @@ class Event(enum.StrEnum):
     COMPLETE_REBUILD = "complete-rebuild", Severity.INFO
     PAUSE = "pause", Severity.WARNING
     RESUME = "resume", Severity.INFO, "the pause has ended"
+    DRAIN = "drain", Severity.INFO, "is drained"
+    UNDRAIN = "undrain", Severity.INFO, "the drain has ended"
     LEARN_CERTIFICATE = "learn-certificate", Severity.INFO, "its certificate is known"
     RAISE_VERSION = "raise-version", Severity.INFO
 

@@ -7,12 +7,14 @@ from collections.abc import Iterator, Mapping
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.cluster.status_model import Issue, IssueCode, MemberRow, MySQLRow, Quorum
 
 LAG_WARNING_SECONDS = 10.0
 CERTIFICATE_WARNING_DAYS = 90.0
 NOT_ASKED = "it was not asked"  # the error text for a controller that was not asked
+APPLIER_STOPPED = "the applier is stopped"
 
 _BY_STATE = {
     MySQLState.DOWN: (IssueCode.MYSQLD_DOWN, "mysqld is not running"),
@@ -102,7 +104,8 @@ def _cluster_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
         yield from _primary_issues(state, rows, heard)
     yield from _durability_issue(state)
     if state.paused is not None:
-        text = f"automatic failover is paused by {state.paused.by}: {state.paused.reason or 'no reason given'}"
+        until = f" until {utc(state.paused.until_ms)}" if state.paused.until_ms else ""
+        text = f"automatic failover is paused{until} by {state.paused.by}: {state.paused.reason or 'no reason given'}"
         yield Issue(IssueCode.PAUSED, None, text)
 
 
@@ -195,7 +198,8 @@ def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue
 
 
 def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
-    if mysql.replicating_from is None or mysql.error:
+    is_held = row.drained_until is not None and mysql.error == APPLIER_STOPPED
+    if mysql.replicating_from is None or (mysql.error and not is_held):
         text = f"replication does not work: {mysql.error}" if mysql.error else "replication is not connected"
         yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
     elif state.primary and mysql.replicating_from != state.primary:
@@ -203,7 +207,7 @@ def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Ite
         yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
     elif row.in_sync_set and state.required_acks and mysql.semi_sync is False:
         yield Issue(IssueCode.NOT_ACKNOWLEDGING, row.name, "should acknowledge writes, but its semi-sync is not active")
-    if mysql.lag_seconds is not None and mysql.lag_seconds > LAG_WARNING_SECONDS + (mysql.delay_seconds or 0):
+    if not row.drained_until and (mysql.lag_seconds or 0.0) > LAG_WARNING_SECONDS + (mysql.delay_seconds or 0):
         text = f"{mysql.lag_seconds:.0f} s behind in applying received transactions"
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text)
 

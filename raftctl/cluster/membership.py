@@ -129,6 +129,7 @@ def _remove(state: ClusterState, command: c.RemoveMember) -> ClusterState | Reje
         locked=tuple(m for m in state.locked if m != name),
         retiring=tuple(m for m in state.retiring if m != name),
         rebuilds={m: uuid for m, uuid in state.rebuilds.items() if m != name},
+        drains={m: drain for m, drain in state.drains.items() if m != name},
         certificates={m: shown for m, shown in state.certificates.items() if m != name},
         previous_primary="" if state.previous_primary == name else state.previous_primary,
         leaving="",

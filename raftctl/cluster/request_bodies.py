@@ -8,10 +8,13 @@ from typing import Annotated
 
 import msgspec
 
+from raftctl.cluster.maintenance import SECONDS_MAX
 from raftctl.cluster.membership import PRIORITY_MAX
 from raftctl.cluster.state import Member, MemberRole, Settings
 
 _Name = Annotated[str, msgspec.Meta(min_length=1)]
+_Reason = Annotated[str, msgspec.Meta(max_length=10_000)]
+_Seconds = Annotated[float, msgspec.Meta(ge=0, le=SECONDS_MAX)]
 
 
 class _Body(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -65,10 +68,25 @@ class SetRequest(_Body, frozen=True):
     priority: Annotated[int, msgspec.Meta(ge=-PRIORITY_MAX, le=PRIORITY_MAX)] | None = None
 
 
-class PauseRequest(_Body, frozen=True):
-    """POST /v1/pause and /v1/resume. Only a pause has a `reason`."""
+class DrainRequest(_Body, frozen=True):
+    """POST /v1/members/drain. Without `seconds`, the drain has no end."""
 
-    reason: Annotated[str, msgspec.Meta(max_length=10_000)] = ""
+    name: str
+    seconds: _Seconds = 0.0
+    reason: _Reason = ""
+
+
+class UndrainRequest(_Body, frozen=True):
+    """POST /v1/members/undrain."""
+
+    name: str
+
+
+class PauseRequest(_Body, frozen=True):
+    """POST /v1/pause and /v1/resume. Only a pause has a `reason`, and ends after `seconds` if these are given."""
+
+    reason: _Reason = ""
+    seconds: _Seconds = 0.0
 
 
 class SettingsRequest(_Body, frozen=True):
@@ -78,6 +96,6 @@ class SettingsRequest(_Body, frozen=True):
     settings: Settings
 
 
-MemberChange = AddRequest | RemoveRequest | RebuildRequest | RejoinRequest | SetRequest
+MemberChange = AddRequest | RemoveRequest | RebuildRequest | RejoinRequest | SetRequest | DrainRequest | UndrainRequest
 PlannedRequest = SwitchoverRequest | FailoverRequest | MemberChange
 """The requests that the leader plans, and that `?dry_run=1` only shows."""

@@ -76,6 +76,7 @@ class ServerCertificate(msgspec.Struct, frozen=True):
 
 FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
 TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
+MAINTENANCE_VERSION = 3  # the same for a drain, and for a pause with an end
 # The cluster version that any value but the default needs.
 SETTING_VERSIONS = {"acknowledge_from": 3, "vip_address": 3, "vip_interface": 3}
 
@@ -158,6 +159,13 @@ class Pause(msgspec.Struct, frozen=True):
     reason: str
     by: str
     at_ms: int
+    until_ms: int = 0  # 0: no end
+
+
+class Drain(msgspec.Struct, frozen=True):
+    reason: str
+    by: str
+    until_ms: int  # 0: no end
 
 
 class HistoryEntry(msgspec.Struct, frozen=True):
@@ -223,6 +231,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     history: tuple[HistoryEntry, ...] = ()
     cluster_version: int = FIRST_CLUSTER_VERSION  # see `raftctl.cluster.versions`
     raised_by: str = ""  # the version of raftctl that raised `cluster_version`
+    drains: dict[str, Drain] = {}  # members that get no reads, and are promoted only as a last resort
 
     @property
     def accounts(self) -> int:

@@ -14,7 +14,8 @@ import msgspec
 from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState, Outlook
 from raftctl.cluster.fitness_issues import fitness_issues, forgetting_issues, notices
 from raftctl.cluster.group_view import GroupState, GroupView
-from raftctl.cluster.issues import NOT_ASKED, find_issues
+from raftctl.cluster.issues import APPLIER_STOPPED, NOT_ASKED, find_issues
+from raftctl.cluster.maintenance import NO_END, utc
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.outsiders import find_outsiders, outsider_issues
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
@@ -266,6 +267,9 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> Me
         zone=member.zone,
         priority=member.priority,
     )
+    if drain := state.drains.get(name) if state else None:
+        until = utc(drain.until_ms) if drain.until_ms else NO_END
+        row = msgspec.structs.replace(row, drained_until=until, drain_reason=drain.reason)
     if not isinstance(answer, MemberFacts):
         return row
     raft = answer.raft
@@ -402,7 +406,7 @@ def _channel_error(seen: MySQLObservation) -> str | None:
     if channel.applier_error:
         return f"applier: {channel.applier_error}"
     if not channel.applier_running:
-        return "the applier is stopped"
+        return APPLIER_STOPPED
     # Keep only REASON from MySQL's "Error reconnecting to source 'u@h:p'. This was attempt 1/9, ... Message: REASON".
     message = channel.receiver_error.rpartition(" Message: ")[2]
     return f"receiver: {message}" if message else None
@@ -444,7 +448,8 @@ def _durability(state: ClusterState | None) -> Durability:
 def _pause(state: ClusterState | None) -> PauseInfo | None:
     if state is None or state.paused is None:
         return None
-    return PauseInfo(reason=state.paused.reason, by=state.paused.by, at_ms=state.paused.at_ms)
+    pause = state.paused
+    return PauseInfo(pause.reason, pause.by, pause.at_ms, until=utc(pause.until_ms) if pause.until_ms else None)
 
 
 def _outlook(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:

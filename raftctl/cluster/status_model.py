@@ -182,7 +182,8 @@ class MemberRow(msgspec.Struct, frozen=True):
 
     `role`: data, witness or async. `address`: its Raft address. `via`: how it was reached, None if unreachable.
     `lease_seconds`: the rest of the primary's lease. At 0, only the failsafe can keep it writable (rule R14).
-    `note`: what its controller does now. `vote`: voter, learner or none in Raft."""
+    `note`: what its controller does now. `vote`: voter, learner or none in Raft.
+    `drained_until`: the end of its drain in UTC, in the year 9999 if it has none. None if it is not drained."""
 
     name: str
     role: str
@@ -200,6 +201,8 @@ class MemberRow(msgspec.Struct, frozen=True):
     priority: int = 0
     certificate_days_left: float | None = None  # until the certificate of its controller expires
     authority_days_left: float | None = None  # until the authority that its controller trusts expires
+    drained_until: str | None = None
+    drain_reason: str | None = None
 
 
 class Quorum(msgspec.Struct, frozen=True):
@@ -225,6 +228,7 @@ class PauseInfo(msgspec.Struct, frozen=True):
     reason: str
     by: str
     at_ms: int
+    until: str | None = None  # in UTC; None if the pause has no end
 
 
 class AtRisk(msgspec.Struct, frozen=True):

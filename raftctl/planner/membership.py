@@ -106,7 +106,7 @@ class Membership:
 
     def request_add(self, state: ClusterState, member: Member, *, by: str) -> AddMember | list[Refusal]:
         """Add a host. Its installation begins after this command is committed."""
-        if refusal := _not_steady(state):
+        if refusal := not_steady(state):
             return [refusal]
         if member.name in state.members:
             text = f"{member.name} is a member already"
@@ -127,7 +127,7 @@ class Membership:
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
     ) -> BeginRemoval | list[Refusal]:
         """Remove a member, if the others keep a majority and enough replicas."""
-        refusal = _not_steady(state) or _unknown(state, name) or _under_way(state, name)
+        refusal = not_steady(state) or unknown_member(state, name) or _under_way(state, name)
         refusal = refusal or _last(state, name) or _needed_for_quorum(state, view, name)
         if refusal:
             return [refusal]
@@ -156,7 +156,7 @@ class Membership:
         """Return the command that sets a member's role, zone or priority.
 
         Return an empty list if the member already has these values."""
-        if refusal := _not_steady(state) or _unknown(state, name) or self._role_refused(state, view, name, role):
+        if refusal := not_steady(state) or unknown_member(state, name) or self._role_refused(state, view, name, role):
             return [refusal]
         member = state.members[name]
         goes = role is MemberRole.ASYNC and member.role is MemberRole.DATA
@@ -191,7 +191,7 @@ class Membership:
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
     ) -> BeginRebuild | list[Refusal]:
         """Replace a member's data with a CLONE of the primary's."""
-        if refusal := _not_steady(state) or _unknown(state, name):
+        if refusal := not_steady(state) or unknown_member(state, name):
             return [refusal]
         if state.members[name].role is MemberRole.WITNESS:
             return [Refusal(Reason.NOT_A_DATA_MEMBER, f"{name} is a witness: it has no data", name)]
@@ -217,7 +217,7 @@ class Membership:
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
     ) -> CancelRemoval | Admit | list[Refusal]:
         """Handle a request to let a member replicate again. Return [] if nothing is needed."""
-        if refusal := _not_steady(state) or _unknown(state, name):
+        if refusal := not_steady(state) or unknown_member(state, name):
             return [refusal]
         if name == state.leaving:
             return CancelRemoval(based_on=state.version, member=name, why=f"requested by {by}", by=by)
@@ -350,7 +350,7 @@ def _follows(state: ClusterState, view: ClusterView, name: str) -> bool:
 # --- refusals ---------------------------------------------------------------------------------------
 
 
-def _not_steady(state: ClusterState) -> Refusal | None:
+def not_steady(state: ClusterState) -> Refusal | None:
     if refusal := not_now(state):
         return refusal
     if state.phase is not Phase.STEADY:
@@ -358,7 +358,7 @@ def _not_steady(state: ClusterState) -> Refusal | None:
     return None
 
 
-def _unknown(state: ClusterState, name: str) -> Refusal | None:
+def unknown_member(state: ClusterState, name: str) -> Refusal | None:
     if name in state.members:
         return None
     hint = f"its members are {', '.join(sorted(state.members))}"

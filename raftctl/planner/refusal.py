@@ -37,6 +37,7 @@ class Reason(enum.StrEnum):
     PRIMARY_UNHEALTHY = "primary-unhealthy"
     PRIMARY_HEALTHY = "primary-healthy"
     PAUSED = "paused"
+    DRAINED = "drained"
     AUTOMATIC_OFF = "automatic-off"
     STILL_HEARD = "still-heard"
     COOLDOWN = "cooldown"
@@ -89,4 +90,10 @@ def unknown_target(state: ClusterState, target: str) -> Refusal | None:
         return Refusal(Reason.NOT_A_DATA_MEMBER, f"{target} has the role {role}, so it cannot be the primary", target)
     if target == state.primary:
         return Refusal(Reason.ALREADY_PRIMARY, f"{target} is the primary already", target)
-    return None
+    return drained(state, target)
+
+
+def drained(state: ClusterState, name: str) -> Refusal | None:
+    if name not in state.drains:
+        return None
+    return Refusal(Reason.DRAINED, f"{name} is drained", name, f"run `raftctl member undrain {name}` first")

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import msgspec
 
-from raftctl.cluster.commands import BeginFailover, BeginSwitchover
+from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, Undrain
 from raftctl.cluster.request_bodies import (
     AddRequest,
+    DrainRequest,
     FailoverRequest,
-    MemberChange,
     PlannedRequest,
     RebuildRequest,
     RejoinRequest,
     RemoveRequest,
     SetRequest,
     SwitchoverRequest,
+    UndrainRequest,
 )
 from raftctl.cluster.state import ClusterState
+from raftctl.planner import drain
 from raftctl.planner.engines import rules_for
 from raftctl.planner.membership import Membership, Requested
 from raftctl.planner.refusal import Refusal
@@ -32,7 +34,7 @@ class RequestPlan(msgspec.Struct, frozen=True):
     `command`: the log command to propose, None if there is nothing to do. `steps`: the plan in words. `target`: the
     member that changes or takes over."""
 
-    command: Requested | BeginSwitchover | BeginFailover | None
+    command: Requested | BeginSwitchover | BeginFailover | DrainMember | Undrain | None
     steps: tuple[str, ...]
     target: str = ""
 
@@ -46,6 +48,8 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
         if isinstance(change, list):
             return change
         return RequestPlan(change, rules.steps_of_change(state, change), change.target)
+    if isinstance(request, DrainRequest | UndrainRequest):
+        return _plan_drain(rules.membership_rules, state, view, request)
     command = _member_command(rules.membership_rules, state, view, request)
     if isinstance(command, list):
         return command or RequestPlan(None, (NOTHING_TO_DO,))
@@ -53,8 +57,24 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
     return RequestPlan(command, rules.membership_rules.steps(state, command), name)
 
 
+def _plan_drain(
+    membership: Membership, state: ClusterState, view: ClusterView, request: DrainRequest | UndrainRequest
+) -> RequestPlan | list[Refusal]:
+    command = (
+        drain.request_drain(state, view, membership, request)
+        if isinstance(request, DrainRequest)
+        else drain.request_undrain(state, request.name, by=request.by)
+    )
+    if isinstance(command, list):
+        return command or RequestPlan(None, (f"nothing to do: {request.name} is not drained",))
+    return RequestPlan(command, drain.steps(command), request.name)
+
+
 def _member_command(
-    membership: Membership, state: ClusterState, view: ClusterView, request: MemberChange
+    membership: Membership,
+    state: ClusterState,
+    view: ClusterView,
+    request: AddRequest | RemoveRequest | RebuildRequest | RejoinRequest | SetRequest,
 ) -> Requested | list[Refusal]:
     match request:
         case AddRequest(by=by, member=member):

@@ -1,4 +1,4 @@
-"""Carry out membership changes, and rebuild members whose InnoDB reports damaged data.
+"""Carry out membership changes, move a drained primary, and rebuild members with damaged data.
 
 A damaged replica is rebuilt as if an operator had asked for it. The rebuild does not start while commits need
 acknowledgements from that replica. A damaged primary is rebuilt after a switchover.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
+from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
@@ -16,6 +17,7 @@ from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.view import ClusterView, has_writes_to_save
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
+DRAINED_SECONDS = 5.0  # the same for a drained primary
 
 
 def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> Verdict:
@@ -30,7 +32,23 @@ def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> V
     repairs = _repair(state, view, rules)
     if repairs is not None and not isinstance(repairs, list):
         return Verdict(repairs, reshape=reshape)
-    return Verdict(refusals=(*waits, *(repairs or ())), reshape=reshape)
+    return Verdict(_relieve_drained(state, view, rules), refusals=(*waits, *(repairs or ())), reshape=reshape)
+
+
+def _relieve_drained(state: ClusterState, view: ClusterView, rules: Membership) -> BeginSwitchover | None:
+    """Switch over from a drained member that a failover had to promote. An aborted switchover is not repeated."""
+    if state.phase is not Phase.STEADY or state.primary not in state.drains or not state.is_failover_automatic:
+        return None
+    if view.version_seconds < DRAINED_SECONDS or _was_aborted(state):
+        return None
+    decided = rules.request_switchover(state, view, by="raftctl")
+    why = f"{state.primary} is drained"
+    return msgspec.structs.replace(decided, why=why) if isinstance(decided, BeginSwitchover) else None
+
+
+def _was_aborted(state: ClusterState) -> bool:
+    ends = (Event.ABORT_SWITCHOVER, Event.PROMOTE, Event.GROUP_ELECTED)
+    return next((e.kind for e in reversed(state.history) if e.kind in ends), None) == Event.ABORT_SWITCHOVER
 
 
 def _repair(
@@ -83,6 +101,8 @@ def replace_primary(
         text = f"{why}; a switchover begins when the cluster has not changed for {pause:g} s"
         return [Refusal(Reason.COOLDOWN, text, name)]
     decided = rules.request_switchover(state, view, by="raftctl")
+    if isinstance(decided, list) and state.drains:
+        decided = rules.request_switchover(msgspec.structs.replace(state, drains={}), view, by="raftctl")
     if isinstance(decided, BeginSwitchover):
         return msgspec.structs.replace(decided, why=why)
     return [Refusal(reason, f"{why}, and nobody can take over", name), *decided]

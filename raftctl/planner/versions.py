@@ -21,7 +21,7 @@ def raise_version(state: ClusterState, view: ClusterView, version: int, *, by: s
         elif report.knows_version < version:
             text = f"the raftctl on {name} is too old for cluster version {version}, which this change needs"
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, "upgrade it with `raftctl bootstrap`"))
-    why = f"a change of the settings needs cluster version {version}"
+    why = f"a change needs cluster version {version}"
     return refusals or RaiseVersion(version=version, program=__version__, why=why, by=by)
 
 

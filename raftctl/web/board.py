@@ -151,7 +151,13 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
     status, reading = look.status, watch.history.latest()
     history = reading.value
     version = history.version if history else ""
-    remarks = (wording.notices, wording.mixed_versions, wording.pending_restarts, wording.saved_transactions)
+    remarks = (
+        wording.drains,
+        wording.notices,
+        wording.mixed_versions,
+        wording.pending_restarts,
+        wording.saved_transactions,
+    )
     return Shown(
         age_seconds=age_seconds,
         health=status.health,

@@ -111,6 +111,7 @@ def _tags(row: MemberRow, status: ClusterStatus, state: str) -> list[str]:
         "Raft leader": row.name == status.leader and status.quorum.ok,
         "no controller": bool(row.via) and IssueCode.MEMBER_UNREACHABLE in codes,
         "not in sync set": IssueCode.NOT_IN_SYNC_SET in codes,
+        "drained": row.drained_until is not None,
         "disk full": IssueCode.DISK_FULL in codes,
         "errant": IssueCode.ERRANT_TRANSACTIONS in codes,
         f"delay {mysql and mysql.delay_seconds} s": bool(mysql and mysql.delay_seconds),

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.simulation.cluster_model_drains import DrainWorld
 from tests.simulation.cluster_model_faults import STEADY_POWER
 from tests.simulation.cluster_model_forced import ForcedWorld
 from tests.simulation.cluster_model_members import MemberWorld
@@ -25,7 +26,7 @@ BATCHES = 5
 
 
 @pytest.mark.parametrize("batch", range(BATCHES))
-@pytest.mark.parametrize("world", [MemberWorld, ForcedWorld])
+@pytest.mark.parametrize("world", [MemberWorld, ForcedWorld, DrainWorld])
 @pytest.mark.search
 def test_no_seed_breaks_a_rule(world: type[MemberWorld], batch: int) -> None:
     first, last = map(int, SEEDS.split("-"))
@@ -34,6 +35,17 @@ def test_no_seed_breaks_a_rule(world: type[MemberWorld], batch: int) -> None:
             world(seed).run()
         except AssertionError as error:
             pytest.fail(f"seed {seed}: {error}", pytrace=False)
+
+
+@pytest.mark.search
+def test_drained_members_change_their_source_with_a_backlog() -> None:
+    """Otherwise the seeds above would not test that."""
+    kept = 0
+    for world in map(DrainWorld, range(80)):
+        world.run()
+        if (kept := kept + world.backlogs_kept) >= 3:
+            break
+    assert kept >= 3
 
 
 # Seeds that once got stuck.

@@ -15,8 +15,8 @@ from raftctl.cluster.timers import asked_for
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Entry, EntryKind
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.committing import commit
 from raftctl.controller.coordination.operations import OperationResult
-from raftctl.controller.coordination.settings import change_settings
 from raftctl.planner.timers import next_step
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import a_state, a_view
@@ -56,7 +56,7 @@ class InstantLog(ClusterLog):
     def set(self, view: ClusterView | None = None, **changes: Any) -> OperationResult:
         wanted = replace(asked_for(self.state), **changes)
         command = c.ChangeSettings(replaces=self.state.settings_number, settings=wanted)
-        return asyncio.run(change_settings(self, command, view or self.view()))
+        return asyncio.run(commit(self, command, lambda: view or self.view()))
 
     def advance(self, **view: Any) -> None:
         if step := next_step(self.state, self.view(**view)):

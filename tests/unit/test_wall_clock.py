@@ -14,7 +14,7 @@ from raftctl.controller.process import clock
 ROOT = Path(raftctl.__file__).parent
 DECIDING = ("consensus", "cluster", "planner", "raftnode", "controller", "mysql")
 ALLOWED = {
-    "controller/coordination/cluster_log.py": "stamps history entries, which people read and nothing decides by",
+    "controller/coordination/cluster_log.py": "stamps history entries, and ends a pause or a drain",
     "controller/process/tasks.py": "lets controllers wake up together; a wrong clock only moves these moments",
     "controller/mysqld/scheduled_events.py": "MySQL runs events by the wall clock; no change of primary depends on it",
     "controller/mysqld/group_record.py": "MySQL names a group by the time of its bootstrap; older ones are not judged",

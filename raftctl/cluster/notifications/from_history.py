@@ -7,7 +7,8 @@ from typing import Final
 
 from raftctl.cluster.commands import Proof
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.notifications.model import FAILOVER, SWITCHOVER, Occurrence, make_id, span, utc
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.notifications.model import FAILOVER, SWITCHOVER, Occurrence, make_id, span
 from raftctl.cluster.state import HistoryEntry
 
 _BEGINS: Final = frozenset({Event.BEGIN_FAILOVER, Event.BEGIN_SWITCHOVER})
@@ -111,7 +112,7 @@ def _single(entry: HistoryEntry) -> Occurrence | None:
         severity = Severity.INFO  # usual for a lost host, and nothing depends on it
     words = entry.kind.replace("-", " ")
     summary = _SUMMARIES.get(event, "").format(member=entry.member)
-    is_in_detail = event in (Event.CHANGE_SETTINGS, Event.SET_MEMBER)
+    is_in_detail = event in (Event.CHANGE_SETTINGS, Event.SET_MEMBER, Event.DRAIN)
     details = [f"{name}: {value}" for name, value in entry.detail.items()] if is_in_detail else []
     return Occurrence(
         id=make_id(entry.kind, entry.index, entry.at_ms),

@@ -9,7 +9,8 @@ import msgspec
 
 from raftctl.cluster.advice import advice
 from raftctl.cluster.events import Severity
-from raftctl.cluster.notifications.model import Occurrence, Problem, Situation, make_id, span, utc
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.notifications.model import Occurrence, Problem, Situation, make_id, span
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 
 Key = tuple[str, str]  # an issue's code, and its member or ""

@@ -119,11 +119,14 @@ class Teller:
         return message
 
     def _begins(self, keys: list[Key], lost: set[str], look: Look) -> dict[Key, float]:
-        """Return when each new issue is due. What follows from the loss of a member is left out."""
+        """Return when each new issue is due. What follows from the loss or the drain of a member is left out."""
         away = {member for code, member in self._seen if code in AWAY}
-        is_short = any(code in RETURNING for code, _ in self._seen)
+        drained = {row.name for row in look.status.members if row.drained_until and row.name != look.status.primary}
+        is_short = bool(drained) or any(code in RETURNING for code, _ in self._seen)
         due = {}
         for code, member in keys:
+            if code in RETURNING and member in drained:
+                continue
             is_consequence = code in RETURNING and (member in lost or (member in away and code not in AWAY))
             if code == IssueCode.MEMBER_UNREACHABLE:
                 due[code, member] = self._seen[code, member] + look.patience

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.notifications.model import TEST, Message, Occurrence, Situation, make_id, utc
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.notifications.model import TEST, Message, Occurrence, Situation, make_id
 
 TITLE_LENGTH_MAX: Final = 200
 LINE_LENGTH_MAX: Final = 500

@@ -141,7 +141,7 @@ class RoleWatch:
         return Role(
             member=node.name,
             primary=primary,
-            replica=replica_verdict(mysql, lag_max, confirmed=confirmed),
+            replica=Verdict.NO if node.name in state.drains else replica_verdict(mysql, lag_max, confirmed=confirmed),
             incarnation=state.incarnation if confirmed else 0,
             epoch=state.epoch if confirmed else 0,
             elected=state.previous_primary if state.phase is Phase.SWITCHOVER else state.primary,

@@ -17,6 +17,7 @@ from raftctl.cluster.commands import AnyCommand, InitCluster, PauseFailover, Res
 from raftctl.cluster.facts import MemberFacts, Outlook
 from raftctl.cluster.request_bodies import (
     AddRequest,
+    DrainRequest,
     FailoverRequest,
     PauseRequest,
     PlannedRequest,
@@ -25,6 +26,7 @@ from raftctl.cluster.request_bodies import (
     RemoveRequest,
     SetRequest,
     SwitchoverRequest,
+    UndrainRequest,
 )
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status import Answer, build_status
@@ -71,6 +73,8 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
     "/v1/members/rebuild": RebuildRequest,
     "/v1/members/rejoin": RejoinRequest,
     "/v1/members/set": SetRequest,
+    "/v1/members/drain": DrainRequest,
+    "/v1/members/undrain": UndrainRequest,
 }
 
 
@@ -96,7 +100,7 @@ class Api:
                 web.get("/v1/history", self.history),
                 web.get("/v1/explain", self.explain),
                 *(web.post(path, self._plans(kind)) for path, kind in PLANNED.items()),
-                web.post("/v1/pause", self._commits(PauseRequest, lambda r: PauseFailover(by=r.by, reason=r.reason))),
+                web.post("/v1/pause", self._commits(PauseRequest, _pause)),
                 web.post("/v1/resume", self._commits(PauseRequest, lambda r: ResumeFailover(by=r.by))),
                 web.post("/v1/settings", self.settings),
                 web.post("/v1/commands/init", self.init),
@@ -146,6 +150,8 @@ class Api:
             lag_max = parse_duration(request.query.get("lag", "24h"))
         except ValueError as error:
             return _answer(400, reason="bad-request", text=f"lag: {error}")
+        if self._node.name in self._node.state.drains:
+            return _health(False, "", "drained")
         is_healthy = is_healthy_replica(self._node.report().mysql, lag_max)
         return _health(is_healthy, "a healthy replica", "not a healthy replica")
 
@@ -263,6 +269,10 @@ class Api:
             return _refused(no_quorum("no leader is known"))
         text = f"{leader} is the leader: ask it at https://{member.api}"
         return _answer(503, reason=NOT_LEADER, text=text, leader=leader, api=member.api)
+
+
+def _pause(request: PauseRequest) -> PauseFailover:
+    return PauseFailover(by=request.by, reason=request.reason, seconds=request.seconds)
 
 
 @web.middleware

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from raftctl.cluster import maintenance
 from raftctl.cluster.apply import Outcome, apply, apply_entry
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.state import ClusterState, Engine, Phase, Timers
@@ -84,6 +85,10 @@ class ClusterLog:
     def listen(self, listener: Callable[[ClusterState, ClusterState], None]) -> None:
         """Call `listener(before, after)` on the event loop after every change."""
         self._listeners.append(listener)
+
+    def expired(self) -> AnyCommand | None:
+        """Return the command that ends a pause or a drain whose time is up."""
+        return maintenance.expired(self.state, int(time.time() * 1000))
 
     async def propose(self, command: AnyCommand) -> Outcome:
         """Write `command` with the current time to the log. Return when it is applied.

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import AnyCommand, ChangeSettings, LearnCertificate, Lockout, Record
+from raftctl.cluster.commands import AnyCommand, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, Outlook
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
@@ -18,9 +18,9 @@ from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
 from raftctl.cluster.timers import with_times
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.committing import commit
 from raftctl.controller.coordination.messages import LeaseGrant, MemberRequest, PreStop, ShowCertificate, WriteHistory
-from raftctl.controller.coordination.operations import OperationResult, refused, rejected
-from raftctl.controller.coordination.settings import change_settings
+from raftctl.controller.coordination.operations import OperationResult, refused
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.backoff import ReadmissionBackoff
 from raftctl.planner.engines import rules_for
@@ -212,7 +212,7 @@ class Leader:
             await self._record_refusals((*verdict.refusals, *(_rests(m, n) for m, n in resting.items())))
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
-            if command := verdict.command:
+            if command := verdict.command or self._log.expired():
                 await self._propose(command)
             if successors := next_leaders(state, view, verdict):
                 self._raft.hand_over(successors)
@@ -286,13 +286,9 @@ class Leader:
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` directly to the Raft log. Raises NotLeader, ProposalLost, TimeoutError."""
         await self._catch_up()
-        if isinstance(command, ChangeSettings):
-            return await change_settings(self._log, command, self.view())
-        outcome = await self._log.propose(command)
+        result = await commit(self._log, command, self.view)
         self._wake.set()
-        if outcome.rejection is not None:
-            return rejected(outcome.rejection)
-        return OperationResult(applied=True, index=self._log.applied_index)
+        return result
 
     async def _catch_up(self) -> None:
         """On a new leader, wait until the committed entries of earlier leaders are applied."""

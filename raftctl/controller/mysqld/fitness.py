@@ -155,10 +155,11 @@ class FitnessWatch:
         was, now = earlier.channel, seen.channel
         if was is None or now is None or was.receiver is not ReceiverState.ON or seen.offline_mode:
             return
-        if was.applier_running and not now.applier_running and not now.applier_error_code:
+        me = self._context.me
+        if was.applier_running and not now.applier_running and not now.applier_error_code and me not in state.drains:
             is_held = state.paused is not None and now.receiver is not ReceiverState.OFF
             then = "it stays stopped until `raftctl resume`" if is_held else "raftctl starts it again"
-            how = "" if is_held else ". To keep it stopped, run `raftctl pause` before STOP REPLICA SQL_THREAD"
+            how = "" if is_held else f". To keep it stopped, first run `raftctl member drain {me}`"
             self._context.history.add(Event.APPLIER_STOPPED, f"somebody has stopped the applier: {then}{how}")
 
     def _filters(self) -> frozenset[str]:

@@ -216,5 +216,5 @@ def _rank(state: ClusterState, view: ClusterView, member: GroupMember) -> tuple[
     seen = view.members[name].report.observation if name in view.members else None
     version = [int(number) for number in re.findall(r"\d+", seen.version)[:3]] if seen else []
     settings = seen.group.settings if seen and seen.group else {}
-    weight = int(settings.get("member_weight", member_weight(state.members[name]) if name in state.members else 0))
+    weight = int(settings.get("member_weight", member_weight(state, name) if name in state.members else 0))
     return version, -weight, member.server_uuid

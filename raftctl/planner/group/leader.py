@@ -270,7 +270,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
     most = max(_foreign_gtids(left[m]).count() for m in able)
     able = [m for m in able if _foreign_gtids(left[m]).count() == most]
-    founder = min(able, key=lambda m: (m != state.target, m == failed, m in behind, -state.members[m].priority, m))
+    avoided = {m: (m != state.target, m == failed, m in state.drains, m in behind) for m in able}
+    founder = min(able, key=lambda m: (avoided[m], -state.members[m].priority, m))
     return Verdict(
         Promote(
             based_on=state.version,

@@ -11,7 +11,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_missing
 from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
 from raftctl.planner.pre_start import Start
-from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
+from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
 
 
@@ -42,7 +42,9 @@ def request_switchover(
         return [refusal]
     going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
     candidates = [target] if target else [m for m in state.data_members if m not in going]
-    refusals = {m: unfit(state, view, m) or (None if stalled else _lagging(view, m)) for m in candidates}
+    refusals = {
+        m: drained(state, m) or unfit(state, view, m) or (None if stalled else _lagging(view, m)) for m in candidates
+    }
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]

@@ -8,23 +8,25 @@ from typing import Final
 
 from raftctl.cluster.authorities import are_verifiable
 from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.state import ClusterState, Member, Phase
+from raftctl.cluster.state import ClusterState, Phase
 
 AUTHORITIES: Final = "raftctl-all-members.pem"  # the CA file with which a member verifies the other members
 WEIGHT: Final = 50  # MySQL's default
 WEIGHT_MAX: Final = 100
 
 
-def member_weight(member: Member) -> int:
+def member_weight(state: ClusterState, name: str) -> int:
     """Return the member's weight: MySQL elects the member with the highest one."""
-    return min(max(WEIGHT + member.priority, 0), WEIGHT_MAX)
+    if name in state.drains:
+        return 0
+    return min(max(WEIGHT + state.members[name].priority, 1 if state.drains else 0), WEIGHT_MAX)
 
 
 def online_settings(state: ClusterState, me: str) -> dict[str, str]:
     """Return the settings of the member `me` that can change while it is in the group."""
-    settings, member = state.settings, state.members[me]
+    settings = state.settings
     return _verification(state) | {
-        "member_weight": str(member_weight(member)),
+        "member_weight": str(member_weight(state, me)),
         "member_expel_timeout": str(settings.group_member_expel_timeout),
         "unreachable_majority_timeout": str(settings.group_unreachable_majority_timeout),
         "exit_state_action": settings.group_exit_state_action,

@@ -142,7 +142,7 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
         return None
     others = [m for m in state.data_members if m != state.primary]
     done = [m for m in others if (up := view.up(state, m)) and not up.unfit and state.required_gtids <= _executed(up)]
-    target = next((m for m in done if m in state.sync_set), "")
+    target = min((m for m in done if m in state.sync_set), key=lambda m: m in state.drains, default="")
     refusal = infeasible(state, view)
     proves_its_end = (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)  # so it needs no fenced replicas
     if target and (refusal is None or (is_stuck and refusal.reason in proves_its_end)):
@@ -189,11 +189,13 @@ def _wait_for_more(
     """Return reasons to delay the promotion briefly, or None to promote now.
 
     Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
-    durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target.
+    durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target,
+    or for one that is not drained.
     Wait longer to promote the failed primary again: its fault may last, and no replica could replace it then."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     is_same = made.target == state.previous_primary and not state.target
     needed = is_same or made.required_acks < state.required_acks or state.target in late
+    needed = needed or made.target in state.drains
     if not needed or not late or view.waited_seconds > (SUCCESSOR_SECONDS if is_same else MORE_REPORTERS_SECONDS):
         return None
     return [Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m) for m in late]
@@ -335,11 +337,11 @@ def _ineligible(
 def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, int, str]:
     """Sort key for candidates with equal data. The lowest key wins.
 
-    The requested target wins. Next, avoid a member that will be removed, rebuilt or made async. Next, avoid the failed
-    primary. Then the highest priority decides, and finally the name."""
+    The requested target wins. Next, avoid a member that is drained, or will be removed, rebuilt or made async. Next,
+    avoid the failed primary. Then the highest priority decides, and finally the name."""
     return (
         member != state.target,
-        member in (state.leaving, *state.retiring, *state.rebuilds),
+        member in (state.leaving, *state.retiring, *state.rebuilds, *state.drains),
         member == state.previous_primary,
         -state.members[member].priority,
         member,

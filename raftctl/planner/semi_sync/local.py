@@ -52,7 +52,8 @@ def describe(state: ClusterState, me: str, seen: MySQLObservation) -> MySQLState
     if not state.primary or seen.offline_mode:
         replicating = state.phase is Phase.SWITCHOVER and state.previous_primary != me
         return MySQLState.REPLICA if replicating else MySQLState.FENCED
-    following = points_to(state, me, seen.channel) and seen.channel is not None
-    if following and seen.channel and seen.channel.receiver is ReceiverState.ON and seen.channel.applier_running:
-        return MySQLState.REPLICA
-    return MySQLState.JOINING
+    channel = seen.channel
+    if channel is None or not points_to(state, me, channel) or channel.receiver is not ReceiverState.ON:
+        return MySQLState.JOINING
+    is_held = me in state.drains and not channel.applier_error_code
+    return MySQLState.REPLICA if channel.applier_running or is_held else MySQLState.JOINING

@@ -64,7 +64,7 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
     receiving = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
     if receiving or context.proofs.stopped_epoch != state.epoch:
         actions += (StopReceiver(),)
-    if _can_apply(seen.channel, context):
+    if _can_apply(seen.channel, context) and not _may_stay_behind(state, me, seen.channel):
         actions += (StartApplier(),)
     return LocalPlan(actions + secure_for_change(state, me, seen, context), note=f"fenced for epoch {state.epoch}")
 
@@ -77,6 +77,20 @@ def _can_apply(channel: Channel | None, context: LocalContext) -> bool:
     if channel is None or channel.applier_running:
         return False
     return channel.applier_error_code == 0 or (context.retry_applier and channel.applier_error_code not in DIVERGED)
+
+
+def _is_left_alone(state: ClusterState, me: str, channel: Channel | None) -> bool:
+    """Whether somebody has stopped the applier of a drained member.
+
+    A mysqld that has not heard from its source has just started, and nobody has stopped anything there."""
+    if me not in state.drains or channel is None or channel.applier_running or channel.applier_error_code:
+        return False
+    return channel.receiver is not ReceiverState.OFF or channel.heard_seconds is not None
+
+
+def _may_stay_behind(state: ClusterState, me: str, channel: Channel | None) -> bool:
+    """Whether a stopped applier stays so even in a change of primary. No write ever waits for an async member."""
+    return _is_left_alone(state, me, channel) and me not in state.data_members
 
 
 def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -191,6 +205,8 @@ def _is_compared(state: ClusterState, seen: MySQLObservation, context: LocalCont
 def _change_login(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Give the receiver the current password. A replica that lags must go on acknowledging meanwhile."""
     assert seen.channel is not None
+    if me not in state.locked and _is_left_alone(state, me, seen.channel):
+        return _receive(state, me, seen, context)
     if me in state.locked or (seen.gtid_received <= seen.gtid_executed and not seen.by_hand.delay_seconds):
         return _repoint(state, me, seen, context)
     if not seen.channel.applier_running:
@@ -250,7 +266,11 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     channel, primary, source = seen.channel, state.primary, state.source_of(me)
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=f"leaves {channel.source}")
-    if seen.by_hand.delay_seconds and (delayed := _repoint_delayed(state, me, seen, context)):
+    if _may_stay_behind(state, me, channel):
+        return LocalPlan(note=f"its applier was stopped, so it follows {source} when the drain ends")
+    # A drained member may have hours to apply, and the new primary may need its acknowledgements now.
+    is_awaited = me in state.drains and me in state.sync_set and me not in state.locked and source == primary
+    if (seen.by_hand.delay_seconds or is_awaited) and (delayed := _repoint_delayed(state, me, seen, context)):
         return delayed
     if not seen.gtid_received <= seen.gtid_executed:
         start: tuple[Action, ...] = (StartApplier(),) if _can_apply(channel, context) else ()
@@ -281,7 +301,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
 
 
 def _repoint_delayed(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
-    """Change the source without waiting for SOURCE_DELAY. Return None if the usual steps apply.
+    """Change the source without waiting for the applier. Return None if the usual steps apply.
 
     The relay log stays if the primary has all of it. Otherwise it has writes that nobody acknowledged, and goes."""
     channel, primary, held = seen.channel, state.primary, context.proofs.primary_executed
@@ -340,8 +360,11 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     is_held = state.paused is not None and channel.receiver is not ReceiverState.OFF and not channel.applier_error_code
     if is_held and not channel.applier_running and not actions:
         return LocalPlan(note="its applier was stopped, and stays so until `raftctl resume`")
+    note = channel.receiver_error or channel.applier_error
     is_data = state.members[me].role is MemberRole.DATA and me not in state.retiring
-    if seen.by_hand.delay_seconds and is_data and channel.receiver is not ReceiverState.OFF and not actions:
+    if _is_left_alone(state, me, channel):
+        note = note or "its applier was stopped, and stays so until the drain ends"
+    elif seen.by_hand.delay_seconds and is_data and channel.receiver is not ReceiverState.OFF and not actions:
         actions.append(ClearDelay(seen.by_hand.delay_seconds))
     elif _can_apply(channel, context):
         actions.append(StartApplier())
@@ -350,7 +373,7 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     if not context.held_up:  # an account change would leave super_read_only off until the applier's statement ends
         actions += keep_accounts(state, context)
     actions += check_accounts(state, context) + keep_next_start(seen)
-    return LocalPlan(tuple(actions), note=channel.receiver_error or channel.applier_error)
+    return LocalPlan(tuple(actions), note=note)
 
 
 def _why_never_served(state: ClusterState, me: str, channel: Channel) -> str:

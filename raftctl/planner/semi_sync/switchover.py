@@ -19,7 +19,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.harmless import dispensable
-from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
+from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
@@ -46,7 +46,7 @@ def request_switchover(
         return [refusal]
     going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
     candidates = [target] if target else [m for m in state.data_members if m not in going]
-    refusals = {m: unfit(state, view, m) for m in candidates}
+    refusals = {m: drained(state, m) or unfit(state, view, m) for m in candidates}
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
@@ -240,6 +240,7 @@ def steps_of_change(state: ClusterState, change: BeginSwitchover | BeginFailover
             f"{change.target} receives and applies everything that {state.primary} has",
             f"{change.target} becomes writable",
             f"the other replicas and {state.primary} follow {change.target}",
+            *(f"{m} is drained, but its applier must run for that" for m in state.drains if m != state.primary),
         )
     return (
         f"epoch {state.epoch + 1} begins: {state.primary} is fenced",

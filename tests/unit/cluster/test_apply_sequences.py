@@ -59,7 +59,9 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
         case c.Lockout:
             return c.Lockout(based_on=based_on, member=name, why="")
         case c.PauseFailover:
-            return c.PauseFailover(reason="")
+            return c.PauseFailover(reason="", seconds=draw(st.sampled_from((0, 60))))
+        case c.Undrain:
+            return c.Undrain(member=name)
         case c.ResumeFailover:
             return c.ResumeFailover()
         case c.ShrinkSyncSet:

@@ -12,7 +12,7 @@ from raftctl.cluster.notifications.from_history import events_after
 from raftctl.cluster.notifications.model import Bookmark, Message, Problem
 from raftctl.cluster.notifications.quorum import QuorumTeller
 from raftctl.cluster.notifications.teller import Look, Teller
-from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry, Phase
+from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Phase
 from tests.support import member_facts as f
 
 replace = msgspec.structs.replace
@@ -70,6 +70,13 @@ class Story:
             self.messages += filter(None, [self.teller.step(look)])
             self.now += step
         return [["-" * e.resolved + e.kind for e in message.events] for message in self.messages[told:]]
+
+
+def test_work_on_a_drained_member_is_not_told() -> None:
+    answers = f.healthy(state=f.cluster_state(drains={"db3": Drain("", "ann", 0)}))
+    story = Story()
+    assert story.show(status(f.cut_off(answers, "db3"), "db3"), 600, step=5) == []
+    assert story.show(status(f.cut_off(f.healthy(), "db3"), "db3"), 5) != []
 
 
 def test_a_lost_primary_is_two_messages() -> None:

@@ -1,0 +1,200 @@
+"""A drained member, and a pause or a drain that ends by itself."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cluster import commands as c
+from raftctl.cluster.apply import apply
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.maintenance import expired
+from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.request_bodies import DrainRequest, FailoverRequest, SwitchoverRequest, UndrainRequest
+from raftctl.cluster.state import Drain, Engine, MemberRole, Pause, Phase, Settings
+from raftctl.controller.coordination.committing import commit
+from raftctl.planner import actions as do
+from raftctl.planner.group.settings import member_weight
+from raftctl.planner.refusal import Reason
+from raftctl.planner.requests import plan_request
+from raftctl.planner.semi_sync.failover import choose
+from raftctl.planner.semi_sync.leader import decide
+from raftctl.planner.semi_sync.local import decide_local, describe
+from tests.support.instant_log import InstantLog
+from tests.support.leader_views import WITNESSED, fenced, reasons
+from tests.support.planner_builders import (
+    a_change,
+    a_channel,
+    a_context,
+    a_member,
+    a_replica,
+    a_report,
+    a_state,
+    a_view,
+    applied,
+    gtids,
+)
+
+STEADY = a_state(cluster_version=3)
+WITH_ASYNC = a_state(members=[*STEADY.members.values(), a_member("db4", role=MemberRole.ASYNC)])
+
+
+def drained(state, *names):
+    return replace(state, cluster_version=3, drains=dict.fromkeys(names, Drain("", "ann", 0)))
+
+
+def ask(state, request, *missing):
+    return plan_request(state, a_view(state, missing=missing), request)
+
+
+@pytest.mark.parametrize(
+    ("state", "name", "missing", "reason"),
+    [
+        (STEADY, "db1", (), Reason.ALREADY_PRIMARY),
+        (STEADY, "db9", (), Reason.UNKNOWN_MEMBER),
+        (WITNESSED, "w1", (), Reason.NOT_A_DATA_MEMBER),
+        (WITNESSED, "db2", (), Reason.WOULD_LOSE_DURABILITY),
+        (STEADY, "db2", ("db3",), Reason.WOULD_LOSE_DURABILITY),
+        (drained(STEADY, "db3"), "db2", (), Reason.WOULD_LOSE_DURABILITY),
+        (a_change(Phase.FAILOVER), "db2", (), Reason.CHANGE_UNDER_WAY),
+    ],
+)
+def test_a_drain_is_refused(state, name, missing, reason) -> None:
+    assert reasons(ask(state, DrainRequest(name=name), *missing)) == [reason]
+
+
+@pytest.mark.parametrize(
+    ("state", "name", "missing"),
+    [
+        (STEADY, "db3", ()),
+        (STEADY, "db3", ("db3",)),
+        (drained(STEADY, "db3"), "db3", ("db2",)),
+        (drained(WITH_ASYNC, "db3"), "db4", ()),
+        (replace(WITNESSED, settings=Settings(durability_policy="available")), "db2", ()),
+    ],
+)
+def test_a_drain_is_accepted(state, name, missing) -> None:
+    command = ask(state, DrainRequest(name=name, seconds=60), *missing).command
+    assert (type(command), command.member, command.seconds) == (c.DrainMember, name, 60)
+
+
+def test_only_a_drained_member_is_undrained() -> None:
+    assert ask(STEADY, UndrainRequest(name="db3")).command is None
+    state = drained(a_change(Phase.FAILOVER), "db3")
+    assert applied(state, ask(state, UndrainRequest(name="db3")).command).drains == {}
+
+
+def test_a_switchover_avoids_a_drained_member() -> None:
+    state = drained(STEADY, "db2")
+    assert ask(state, SwitchoverRequest()).target == "db3"
+    assert reasons(ask(state, SwitchoverRequest(target="db2"))) == [Reason.DRAINED]
+    assert reasons(ask(state, FailoverRequest(target="db2"), "db1")) == [Reason.DRAINED]
+    assert Reason.DRAINED in reasons(ask(state, SwitchoverRequest(), "db3"))
+
+
+def test_a_failover_promotes_a_drained_member_only_for_its_writes() -> None:
+    state = drained(a_change(Phase.FAILOVER), "db2")
+    assert choose(state, fenced(state, db2="A:1-100", db3="A:1-100")).target == "db3"
+    assert choose(state, fenced(state, db2="A:1-101", db3="A:1-100")).target == "db2"
+
+
+def test_a_drained_member_replaces_a_damaged_primary() -> None:
+    state = drained(STEADY, "db2", "db3")
+    sound = a_report("db1", state=state)
+    view = a_view(state, reports=[replace(sound, mysql=replace(sound.mysql, damage="a page"))])
+    assert isinstance(decide(state, view).command, c.BeginSwitchover)
+
+
+def test_a_drained_primary_hands_over_once() -> None:
+    state = drained(STEADY, "db1")
+    assert decide(state, a_view(state, version_seconds=1.0)).command is None
+    began = decide(state, a_view(state)).command
+    assert (type(began), began.target) == (c.BeginSwitchover, "db2")
+    aborted = applied(state, began, c.AbortSwitchover(based_on=state.version + 1, why="a test"))
+    for stays in (aborted, replace(state, paused=Pause("", "ann", 0))):
+        assert not isinstance(decide(stays, a_view(stays)).command, c.BeginSwitchover)
+
+
+def test_a_group_elects_a_drained_member_last() -> None:
+    members = [a_member("db1"), a_member("db2", priority=100), a_member("db3", priority=-100)]
+    state = drained(a_state(members=members, engine=Engine.GROUP), "db2")
+    assert [member_weight(state, name) for name in state.members] == [50, 0, 1]
+
+
+def stopped(**channel):
+    channel = {"applier_running": False, "heard_seconds": 0.1} | channel
+    return a_replica(executed="A:1-90", received="A:1-100", channel=a_channel(**channel))
+
+
+@pytest.mark.parametrize(
+    ("seen", "actions"),
+    [
+        (stopped(), ()),
+        (stopped(receiver="OFF"), (do.StartReceiver(),)),
+        (stopped(receiver="OFF", heard_seconds=None), (do.StartReceiver(), do.StartApplier())),
+    ],
+    ids=["SQL_THREAD", "STOP REPLICA", "mysqld has restarted"],
+)
+def test_a_stopped_applier_is_left_alone(seen, actions) -> None:
+    assert decide_local(drained(STEADY, "db3"), "db3", seen, a_context()).actions == actions
+    assert do.StartApplier() in decide_local(drained(STEADY, "db2"), "db3", seen, a_context()).actions
+
+
+def test_a_stopped_applier_counts_as_a_fault_only_with_an_error() -> None:
+    state = drained(STEADY, "db3")
+    assert describe(state, "db3", stopped()) is MySQLState.REPLICA
+    assert describe(state, "db3", stopped(applier_error_code=1032)) is MySQLState.JOINING
+
+
+def test_a_new_primary_does_not_wait_for_the_backlog() -> None:
+    state = drained(a_state(primary="db2", epoch=2, required_gtids=gtids("A:1-100")), "db3")
+    actions = decide_local(state, "db3", stopped(receiver="OFF"), a_context()).actions
+    assert actions == (do.StartApplier(), do.PointTo("db2", keeps_relay_log=True), do.StartReceiver())
+
+
+def test_an_async_member_stays_stopped_in_a_change_of_primary() -> None:
+    seen = stopped(receiver="OFF")
+    seen = replace(seen, semi_sync=replace(seen.semi_sync, replica_enabled=False), relay_log_synced=False)
+    for changes in ({"phase": Phase.FAILOVER, "primary": ""}, {"primary": "db2"}):
+        state = replace(WITH_ASYNC, epoch=2, previous_primary="db1", **changes)
+        assert do.StartApplier() in decide_local(state, "db4", seen, a_context()).actions
+        assert do.StartApplier() not in decide_local(drained(state, "db4"), "db4", seen, a_context()).actions
+
+
+def pause(state, seconds, at_ms):
+    return c.PauseFailover(reason="", seconds=seconds, at_ms=at_ms)
+
+
+def drain(state, seconds, at_ms):
+    return c.DrainMember(based_on=state.version, member="db3", seconds=seconds, at_ms=at_ms)
+
+
+@pytest.mark.parametrize("begin", [pause, drain])
+def test_it_ends_by_itself_unless_it_is_extended(begin) -> None:
+    state = applied(STEADY, begin(STEADY, 60, 1000))
+    assert expired(state, 60_999) is None
+    end = expired(state, 61_000)
+    ended = applied(state, end)
+    assert (ended.paused, ended.drains) == (None, {})
+    for seconds in (60, 0):
+        extended = applied(state, begin(state, seconds, 60_000))
+        assert apply(extended, end, 9)[1].rejection is Rejection.STALE
+        assert (expired(extended, 10**15) is None) == (seconds == 0)
+
+
+@pytest.mark.parametrize("begin", [pause, drain])
+def test_the_cluster_version_rises_only_if_every_member_knows_it(begin) -> None:
+    log = InstantLog()
+    command = begin(log.state, 60, 0)
+    refused = asyncio.run(commit(log, command, lambda: log.view(db2="old")))
+    assert (refused.reason, log.entries) == (Reason.NEEDS_UPGRADE, [])
+    assert asyncio.run(commit(log, command, log.view)).applied
+    assert log.state.cluster_version == 3
+
+
+def test_a_pause_without_an_end_keeps_the_way_back() -> None:
+    log = InstantLog()
+    assert asyncio.run(commit(log, c.PauseFailover(reason=""), log.view)).applied
+    assert log.state.cluster_version == 2
