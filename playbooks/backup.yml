@@ -25,8 +25,8 @@
       ansible.builtin.set_fact:
         backup_candidates: >-
           {{ (status.stdout | from_json).members | selectattr('role', 'ne', 'witness')
-             | selectattr('mysql.state', 'equalto', 'replica') | sort(attribute='mysql.lag_seconds')
-             | map(attribute='name') }}
+             | selectattr('mysql.state', 'equalto', 'replica') | rejectattr('mysql.lag_seconds', 'none')
+             | sort(attribute='mysql.lag_seconds') | map(attribute='name') }}
 
     - name: Check that there is one
       ansible.builtin.assert:

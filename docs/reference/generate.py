@@ -16,7 +16,7 @@ from raftctl.cluster.facts import Outlook, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import SemiSync
 from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, Member, MemberRole
 from raftctl.cluster.status import build_status
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
@@ -212,7 +212,9 @@ def metrics_page() -> str:
         source=SemiSync(True, True, 1, 0, 2, False, False),
         expiries={"controller": 0},
         failovers=Failovers(last=Failover(0, "db1", 1.0)),
-        status=build_status(members={}, answers={}, foresee=lambda *_: Outlook()),
+        status=build_status(
+            members={"db1": Member("db1", MemberRole.DATA, "", "")}, answers={}, foresee=lambda *_: Outlook()
+        ),
     )
     rows = []
     for family in text_string_to_metric_families(metrics.render(sample).decode()):

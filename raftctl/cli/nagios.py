@@ -191,6 +191,8 @@ def _lagging(
     status: ClusterStatus, warning: Range, critical: Range, *, unknown_is_problem: bool
 ) -> Iterable[tuple[Level, str]]:
     for row in _replicas(status):
+        if row.drained_until:
+            continue
         lag = row.mysql.lag_seconds if row.mysql else None
         if lag is not None and row.mysql and row.mysql.delay_seconds:
             lag = max(lag - row.mysql.delay_seconds, 0.0)  # a delayed replica is meant to be that far behind

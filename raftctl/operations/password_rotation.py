@@ -189,6 +189,9 @@ def _require_steady(state: ClusterState) -> ClusterState:
             reason="change-under-way",
             hint="see `raftctl status`",
         )
+    for name in state.drains:
+        text = f"{name} is drained, and cannot take a new password while its applier is stopped"
+        raise RefusedError(text, reason="drained", hint=f"run `raftctl member undrain {name}` first")
     return state
 
 

@@ -44,8 +44,13 @@ def _needed(state: ClusterState, view: ClusterView, rules: Membership, name: str
     others = [m for m in state.data_members if m in state.drains and m != state.primary]
     without = msgspec.structs.replace(view, members={m: seen for m, seen in view.members.items() if m not in others})
     refusal = rules.refuse_rebuild(state, without, name)
-    if refusal is None or not others:
-        return refusal
+    if refusal is None:
+        return None
+    if not others:
+        hint = (
+            "bring the missing replicas back. To keep an applier stopped without a drain, run `raftctl pause --for 2h`"
+        )
+        return msgspec.structs.replace(refusal, hint=hint)
     text = f"{', '.join(others)} is drained already, and writes could stop without {name} too"
     return Refusal(refusal.reason, text, name, f"run `raftctl member undrain {others[0]}` first")
 

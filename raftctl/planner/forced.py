@@ -381,7 +381,7 @@ def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[st
     primary = state.primary or state.previous_primary
     complete = [m for m in held if all(other <= held[m] for other in held.values())]
     if complete:
-        return min(complete, key=lambda m: (m != primary, -members[m].priority, m))
+        return min(complete, key=lambda m: (m != primary, m in state.drains, -members[m].priority, m))
     return max(held, key=lambda m: (state.required_gtids <= held[m], m == primary, held[m].count(), m))
 
 

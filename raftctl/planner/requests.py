@@ -57,6 +57,14 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
     return RequestPlan(command, rules.membership_rules.steps(state, command), name)
 
 
+def plan_stop(state: ClusterState, view: ClusterView, by: str) -> RequestPlan | list[Refusal]:
+    """Plan the switchover before the primary's mysqld stops. A drained successor is better than a failover."""
+    plan = plan_request(state, view, SwitchoverRequest(by=by))
+    if isinstance(plan, list) and state.drains:
+        return plan_request(msgspec.structs.replace(state, drains={}), view, SwitchoverRequest(by=by))
+    return plan
+
+
 def _plan_drain(
     membership: Membership, state: ClusterState, view: ClusterView, request: DrainRequest | UndrainRequest
 ) -> RequestPlan | list[Refusal]:

@@ -32,14 +32,18 @@ def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> V
     repairs = _repair(state, view, rules)
     if repairs is not None and not isinstance(repairs, list):
         return Verdict(repairs, reshape=reshape)
-    return Verdict(_relieve_drained(state, view, rules), refusals=(*waits, *(repairs or ())), reshape=reshape)
+    refusals = (*waits, *(repairs or ()))
+    if state.phase is Phase.STEADY and state.primary in state.drains and _was_aborted(state):
+        text = f"{state.primary} is drained, but the switchover from it was aborted: run `raftctl switchover`"
+        return Verdict(refusals=(*refusals, Refusal(Reason.DRAINED, text, state.primary)), reshape=reshape)
+    return Verdict(_relieve_drained(state, view, rules), refusals=refusals, reshape=reshape)
 
 
 def _relieve_drained(state: ClusterState, view: ClusterView, rules: Membership) -> BeginSwitchover | None:
-    """Switch over from a drained member that a failover had to promote. An aborted switchover is not repeated."""
+    """Switch over from a drained member that a failover had to promote."""
     if state.phase is not Phase.STEADY or state.primary not in state.drains or not state.is_failover_automatic:
         return None
-    if view.version_seconds < DRAINED_SECONDS or _was_aborted(state):
+    if view.version_seconds < DRAINED_SECONDS:
         return None
     decided = rules.request_switchover(state, view, by="raftctl")
     why = f"{state.primary} is drained"
@@ -47,6 +51,7 @@ def _relieve_drained(state: ClusterState, view: ClusterView, rules: Membership) 
 
 
 def _was_aborted(state: ClusterState) -> bool:
+    """Whether the last switchover failed. Each further try would interrupt writes again."""
     ends = (Event.ABORT_SWITCHOVER, Event.PROMOTE, Event.GROUP_ELECTED)
     return next((e.kind for e in reversed(state.history) if e.kind in ends), None) == Event.ABORT_SWITCHOVER
 

@@ -14,7 +14,7 @@ from raftctl.cluster.notifications import from_status as issues
 from raftctl.cluster.notifications.from_history import events_after
 from raftctl.cluster.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
 from raftctl.cluster.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Problem
-from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster.state import HistoryEntry, MemberRole
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
@@ -121,8 +121,11 @@ class Teller:
     def _begins(self, keys: list[Key], lost: set[str], look: Look) -> dict[Key, float]:
         """Return when each new issue is due. What follows from the loss or the drain of a member is left out."""
         away = {member for code, member in self._seen if code in AWAY}
-        drained = {row.name for row in look.status.members if row.drained_until and row.name != look.status.primary}
-        is_short = bool(drained) or any(code in RETURNING for code, _ in self._seen)
+        drained = {
+            row.name: row for row in look.status.members if row.drained_until and row.name != look.status.primary
+        }
+        is_short = any(row.role == MemberRole.DATA for row in drained.values())
+        is_short = is_short or any(code in RETURNING for code, _ in self._seen)
         due = {}
         for code, member in keys:
             if code in RETURNING and member in drained:

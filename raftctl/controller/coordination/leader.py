@@ -13,7 +13,7 @@ from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import AnyCommand, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, Outlook
-from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
+from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
 from raftctl.cluster.timers import with_times
 from raftctl.consensus.types import ChangeRefused, NotLeader
@@ -30,7 +30,7 @@ from raftctl.planner.outlook import outlook
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
-from raftctl.planner.requests import plan_request
+from raftctl.planner.requests import RequestPlan, plan_request, plan_stop
 from raftctl.planner.timers import next_step
 from raftctl.planner.view import ClusterView
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
@@ -271,12 +271,14 @@ class Leader:
                 await self._catch_up()
                 if self._log.state.primary not in ("", member):
                     return refused([Refusal(Reason.NOT_PRIMARY, f"{member} is not the primary", member)])
-                return await self.carry_out(SwitchoverRequest(by=f"planned stop of {member}"))
+                return await self._follow(plan_stop(self._log.state, self.view(), f"planned stop of {member}"))
 
     async def carry_out(self, request: PlannedRequest, *, dry_run: bool = False) -> OperationResult:
         """Carry out an operator's request. Raises NotLeader, ProposalLost, TimeoutError."""
         await self._catch_up()
-        plan = plan_request(self._log.state, self.view(), request)
+        return await self._follow(plan_request(self._log.state, self.view(), request), dry_run=dry_run)
+
+    async def _follow(self, plan: RequestPlan | list[Refusal], *, dry_run: bool = False) -> OperationResult:
         if isinstance(plan, list):
             return refused(plan)
         if dry_run or plan.command is None:

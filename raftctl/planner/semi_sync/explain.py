@@ -34,6 +34,7 @@ from raftctl.planner.view import BEHIND_SECONDS, ClusterView, receives
 
 replace = msgspec.structs.replace
 
+_BACKLOG: Final = (Reason.APPLIER_STOPPED, Reason.LAGGING)
 _LAST_WRITE: Final = GTIDSet.parse("00000000-0000-0000-0000-000000000001:1")  # stands for a write that is yet to come
 
 
@@ -267,7 +268,10 @@ def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one:
         if not one.eligible and view.members[one.name].report.forgot:
             return one.text
         return f"{one.name} has transactions that {chosen.target} lacks"
-    if slow := why_not_ready(view.members[one.name].report):
+    report = view.members[one.name].report
+    channel = report.observation.channel if report.observation else None
+    keeps_backlog = one.name in state.drains and channel is not None and not channel.applier_error_code
+    if (slow := why_not_ready(report)) and not (keeps_backlog and slow.reason in _BACKLOG):
         return slow.text
     # While the primary is down, no replica receives. That says nothing against them.
     return _cannot_acknowledge(state, view, one.name) if view.up(state, state.primary) else None

@@ -121,10 +121,18 @@ def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Diagnosis)
     A new primary must catch up before it accepts writes. One large ALTER TABLE can delay that by 20 minutes."""
     up = {m: report for m in state.sync_set if m != state.primary and (report := view.up(state, m))}
     since = min((view.members[m].receiving_age for m in up), default=RESTART_SECONDS)
-    if since >= RESTART_SECONDS or not all(map(is_far_behind, up.values())):
+    if since >= RESTART_SECONDS or not all(is_far_behind(r) or _is_held_behind(state, r) for r in up.values()):
         return None
     why = f"{diagnosis.why}, but replication lags on {', '.join(up)}. So raftctl waits for the primary to restart"
     return Refusal(Reason.LAGGING, why, state.primary)
+
+
+def _is_held_behind(state: ClusterState, report: MemberReport) -> bool:
+    """Whether a drained member has a backlog. MySQL tells no lag while the applier is stopped."""
+    seen = report.observation
+    if report.member not in state.drains or seen is None or seen.channel is None:
+        return False
+    return not seen.channel.applier_running and not seen.gtid_received <= seen.gtid_executed
 
 
 def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover | CompletePromotion | None:

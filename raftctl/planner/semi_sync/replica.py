@@ -194,10 +194,10 @@ def _or_leave(
 
 
 def _is_compared(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
-    """A delayed replica keeps its channel while it compares, so the primary's answer alone proves nothing."""
+    """A delayed or drained replica keeps its channel while it compares, so an answer alone proves nothing."""
     if context.proofs.primary_executed is None:
         return False
-    if not seen.by_hand.delay_seconds or context.proofs.receiver_epoch == state.epoch:
+    if context.proofs.receiver_epoch == state.epoch:
         return True
     return seen.holds <= context.proofs.primary_executed | state.required_gtids | context.errant
 
@@ -266,11 +266,11 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     channel, primary, source = seen.channel, state.primary, state.source_of(me)
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=f"leaves {channel.source}")
-    if _may_stay_behind(state, me, channel):
+    if _may_stay_behind(state, me, channel) and not points_to(state, me, channel):
         return LocalPlan(note=f"its applier was stopped, so it follows {source} when the drain ends")
     # A drained member may have hours to apply, and the new primary may need its acknowledgements now.
-    is_awaited = me in state.drains and me in state.sync_set and me not in state.locked and source == primary
-    if (seen.by_hand.delay_seconds or is_awaited) and (delayed := _repoint_delayed(state, me, seen, context)):
+    keeps_backlog = bool(seen.by_hand.delay_seconds) or (me in state.drains and source == primary)
+    if keeps_backlog and (delayed := _repoint_delayed(state, me, seen, context)):
         return delayed
     if not seen.gtid_received <= seen.gtid_executed:
         start: tuple[Action, ...] = (StartApplier(),) if _can_apply(channel, context) else ()
@@ -279,7 +279,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     known = state.required_gtids | context.errant
     if me in state.sync_set and me not in state.locked and (source != primary or seen.gtid_executed <= known):
         return LocalPlan((PointTo(source), StartReceiver(), StartApplier()), note=f"follows {source}")
-    if points_to(state, me, channel) and context.password_in_use and not seen.by_hand.delay_seconds:
+    if points_to(state, me, channel) and context.password_in_use and not keeps_backlog:
         return LocalPlan((ForgetSource(),), note=f"compares its transactions with {primary} again")
     if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
         # This member may have received transactions that the primary did not have when it answered: ask again.

@@ -18,8 +18,9 @@ from raftctl.controller.coordination.committing import commit
 from raftctl.planner import actions as do
 from raftctl.planner.group.settings import member_weight
 from raftctl.planner.refusal import Reason
-from raftctl.planner.requests import plan_request
-from raftctl.planner.semi_sync.failover import choose
+from raftctl.planner.requests import plan_request, plan_stop
+from raftctl.planner.semi_sync.explain import explain_losses
+from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, describe
 from tests.support.instant_log import InstantLog
@@ -115,6 +116,13 @@ def test_a_drained_primary_hands_over_once() -> None:
     aborted = applied(state, began, c.AbortSwitchover(based_on=state.version + 1, why="a test"))
     for stays in (aborted, replace(state, paused=Pause("", "ann", 0))):
         assert not isinstance(decide(stays, a_view(stays)).command, c.BeginSwitchover)
+    assert reasons(list(decide(aborted, a_view(aborted)).refusals)) == [Reason.DRAINED]
+
+
+def test_a_planned_stop_may_hand_over_to_a_drained_member() -> None:
+    state = drained(STEADY, "db2")
+    assert plan_stop(state, a_view(state), "a stop").target == "db3"
+    assert plan_stop(state, a_view(state, missing=["db3"]), "a stop").target == "db2"
 
 
 def test_a_group_elects_a_drained_member_last() -> None:
@@ -152,6 +160,29 @@ def test_a_new_primary_does_not_wait_for_the_backlog() -> None:
     state = drained(a_state(primary="db2", epoch=2, required_gtids=gtids("A:1-100")), "db3")
     actions = decide_local(state, "db3", stopped(receiver="OFF"), a_context()).actions
     assert actions == (do.StartApplier(), do.PointTo("db2", keeps_relay_log=True), do.StartReceiver())
+
+
+@pytest.mark.parametrize(("is_drained", "primary_has"), [(True, "A:1-100"), (True, "A:1-95"), (False, "A:1-95")])
+def test_a_member_that_was_shut_out_keeps_only_a_backlog_that_the_primary_has(is_drained, primary_has) -> None:
+    """Not drained: the drain has ended in the middle of the comparison."""
+    state = drained(a_state(sync_set=("db1", "db2")), *["db3"] * is_drained)
+    seen = stopped(receiver="OFF")
+    seen = replace(seen, semi_sync=replace(seen.semi_sync, replica_enabled=False), relay_log_synced=False)
+    actions = decide_local(state, "db3", seen, a_context(primary_executed=gtids(primary_has))).actions
+    assert (do.StartReceiver() in actions) == (primary_has == "A:1-100")
+    assert (do.StartApplier() in actions) == (not is_drained)
+
+
+def test_a_crashed_primary_gets_time_if_the_only_replica_has_a_backlog() -> None:
+    state = drained(replace(WITNESSED, settings=Settings(durability_policy="available")), "db2")
+    reports = [a_report("db1", state=state, mysql=MySQLState.DOWN), a_report("db2", state=state, seen=stopped())]
+    assert reasons(consider_failover(state, a_view(state, reports=reports))) == [Reason.LAGGING]
+
+
+def test_a_backlog_counts_against_its_promotion_but_not_against_its_acknowledgements() -> None:
+    state = drained(STEADY, "db3")
+    found = explain_losses(state, a_view(state, reports=[a_report("db3", state=state, seen=stopped())]), ("db1",))
+    assert (found.serving, found.promoted) == (False, "db3")
 
 
 def test_an_async_member_stays_stopped_in_a_change_of_primary() -> None:
