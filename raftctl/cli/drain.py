@@ -63,7 +63,7 @@ def drain(
 
 @with_options
 def undrain(options: Options, name: Name, dry_run: DryRun = False, yes: NeverAsks = False) -> None:  # noqa: ARG001
-    """End `raftctl member drain`: the member gets reads again, and its applier is started.
+    """End a drain: the member gets reads, and its applier is started.
 
     Example: raftctl member undrain db3
     """

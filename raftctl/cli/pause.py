@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 def pause(
     options: Options, duration: For = None, reason: Reason = "", dry_run: DryRun = False, yes: Yes = False
 ) -> None:
-    """Stop automatic failover, for a time or until `raftctl resume`.
+    """Stop automatic failover, for a time or until `resume`.
 
     Use it for maintenance. It affects the whole cluster. Manual switchover and failover still work. Run it again to
     change the end.
@@ -61,7 +61,7 @@ def _change(options: Options, *, paused: bool, seconds: float, reason: str, dry_
         return
     if changes:
         confirm_rise(rise, options.output, yes=yes)
-        body = PauseRequest(by=requester(), reason=reason, seconds=seconds)
+        body = PauseRequest(by=requester(), reason=reason, seconds=seconds or None)
         cluster.post(now, "/v1/pause" if paused else "/v1/resume", body, options.timeout or DECISION_SECONDS)
     result([done + ("" if changes else _since(now))], {"paused": paused, "changed": changes}, options.output)
 

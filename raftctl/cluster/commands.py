@@ -332,6 +332,10 @@ class ResumeFailover(Command, frozen=True, kw_only=True, tag="resume"):
 
     due_ms: int = 0
 
+    @property
+    def needs_version(self) -> int:
+        return MAINTENANCE_VERSION if self.due_ms else FIRST_CLUSTER_VERSION
+
 
 class DrainMember(Decision, frozen=True, kw_only=True, tag="drain"):
     """Drain a member for `seconds`; 0 means no end. For a drained member, this replaces the end."""

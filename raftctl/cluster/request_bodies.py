@@ -86,7 +86,7 @@ class PauseRequest(_Body, frozen=True):
     """POST /v1/pause and /v1/resume. Only a pause has a `reason`, and ends after `seconds` if these are given."""
 
     reason: _Reason = ""
-    seconds: _Seconds = 0.0
+    seconds: _Seconds | None = None
 
 
 class SettingsRequest(_Body, frozen=True):

@@ -109,7 +109,7 @@ def test_writes_go_on_after_a_failover_while_the_drained_member_has_a_backlog(st
         created = stage.executed(primary)
         wait_until(lambda: created <= stage.executed(drained), what="the table")
     # A reader's lock holds the applier up, so that the backlog surely outlasts the failover.
-    with connect(stage.own_endpoint(drained), connect_timeout=10.0, timeout=30.0) as reader:
+    with connect(stage.endpoint(drained), connect_timeout=10.0, timeout=30.0) as reader:
         run(stage, drained, "STOP REPLICA SQL_THREAD")
         reader.execute(f"LOCK TABLES `{stage.database}`.blocked READ")
         with connect_soon(stage) as conn:
@@ -127,6 +127,7 @@ def test_writes_go_on_after_a_failover_while_the_drained_member_has_a_backlog(st
 
 
 def test_a_drained_member_saves_the_last_writes_and_hands_over(stage: Stage) -> None:
+    stage.acknowledge_from("disk")
     primary, drained, other = roles(stage)
     succeeds(stage, "member", "drain", drained)
     with stage.writing() as writer:

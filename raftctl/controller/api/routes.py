@@ -272,7 +272,7 @@ class Api:
 
 
 def _pause(request: PauseRequest) -> PauseFailover:
-    return PauseFailover(by=request.by, reason=request.reason, seconds=request.seconds)
+    return PauseFailover(by=request.by, reason=request.reason, seconds=request.seconds or 0.0)
 
 
 @web.middleware

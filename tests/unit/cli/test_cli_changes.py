@@ -249,6 +249,12 @@ def test_pause(ready, raftctl):
     assert ready.posts() == [("POST /v1/pause", {"by": f"eve@{socket.gethostname()}", "reason": "disk swap"})]
 
 
+@pytest.mark.parametrize("command", [("pause",), ("member", "drain", "db3")])
+@pytest.mark.parametrize("duration", ["", "2", "0s", "-1h", "2 days", "9000h"])
+def test_a_bad_duration_changes_nothing(ready, raftctl, command, duration):
+    assert (raftctl(*command, f"--for={duration}").returncode, ready.posts()) == (2, [])
+
+
 def test_resume(orders, raftctl):
     paused = with_state(healthy(), paused=Pause(reason="disk swap", by="bob@x", at_ms=1))
     orders.serve(paused)

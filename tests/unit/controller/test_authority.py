@@ -71,6 +71,8 @@ ROUTES = {
     "POST /v1/members/rebuild": {"operator"},
     "POST /v1/members/rejoin": {"operator"},
     "POST /v1/members/set": {"operator"},
+    "POST /v1/members/drain": {"operator"},
+    "POST /v1/members/undrain": {"operator"},
     "POST /v1/commands/init": {"operator"},
     "POST /v1/pre-stop": {"own host"},
     "POST /v1/introduce": set(),  # only while there is no leader: see test_member_lists.py

@@ -31,9 +31,9 @@ def histories(written_by_0_1_0: Callable[..., Path]) -> list[History]:
 
 
 def shaped(new: Any, old: Any) -> Any:
-    """Return `new` without the fields that `old` lacks, also in the settings."""
+    """Return `new` without the fields that `old` lacks, also in the settings and the pause."""
     new = {OLD_NAMES.get(name, name): value for name, value in json.loads(to_json(new)).items()}
-    for name in ("settings", "settings_before"):
+    for name in ("settings", "settings_before", "paused"):
         new[name] = new[name] and {key: new[name][key] for key in old[name]}
     return {name: new[name] for name in old}
 
