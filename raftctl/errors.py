@@ -5,19 +5,36 @@ are translated where the library is called."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from raftctl import __version__
 
 
 class RaftctlError(Exception):
     """An error to show to the user.
 
-    `str(error)` says what failed and why, `hint` what to do. Notes (`add_note`) say what state things are in."""
+    `what` says what failed, `causes` why, and `hint` what to do. Notes (`add_note`) say what state things are in.
+    The terminal shows each on a line of its own. `str(error)` has `what` and the causes in one line, for logs and JSON.
+
+    Pass another error in `causes`, not as a part of the message. Write a command in backticks, without -i and -c."""
 
     exit_code = 1
 
-    def __init__(self, message: str, *, hint: str = "") -> None:
-        super().__init__(message)
+    def __init__(self, message: str, *, causes: Iterable[str | Exception] = (), hint: str = "") -> None:
+        given = list(causes)
+        super().__init__(f"{message}: {'; '.join(map(str, given))}" if given else message)
+        self.what = message
+        self.causes: tuple[str, ...] = tuple(line for cause in given for line in _lines(cause))
         self.hint = hint
+
+
+def _lines(cause: str | Exception) -> tuple[str, ...]:
+    return (cause.what, *cause.causes) if isinstance(cause, RaftctlError) else (str(cause),)
+
+
+def of_member(name: str, cause: str | Exception) -> str:
+    """Return `cause` with the member's name in front. An error of its host has the name already."""
+    return f"{name}: {str(cause).removeprefix(f'{name}: ')}"
 
 
 class UsageError(RaftctlError):
@@ -54,8 +71,8 @@ class NoQuorumError(RaftctlError):
 class RefusedError(RaftctlError):
     """A change was refused. `reason` is a short code, such as `no-primary`."""
 
-    def __init__(self, message: str, *, reason: str, hint: str = "") -> None:
-        super().__init__(message, hint=hint)
+    def __init__(self, message: str, *, reason: str, causes: Iterable[str | Exception] = (), hint: str = "") -> None:
+        super().__init__(message, causes=causes, hint=hint)
         self.reason = reason
 
 

@@ -43,7 +43,9 @@ def _unexpected(error: Exception) -> RaftctlError:
     if isinstance(error, PermissionError) and error.filename:
         what = f"cannot use {error.filename}: {error.strerror}"
         return RaftctlError(what, hint="run the command as another user, or correct the permissions")
-    return RaftctlError(f"internal error: {error!r}", hint="run the command again with -v and report its output")
+    return RaftctlError(
+        "internal error", causes=[repr(error)], hint="run the command again with -v and report its output"
+    )
 
 
 def _fail(error: RaftctlError) -> None:

@@ -22,7 +22,7 @@ from typing import Annotated, Any, get_args
 
 import typer
 
-from raftctl.cli import render
+from raftctl.cli import advised, render
 from raftctl.cli.app import COMMON
 from raftctl.cli.completion import clusters
 from raftctl.cli.output import Output
@@ -107,6 +107,7 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
 
     def run(ctx: typer.Context, **given: Any) -> None:
         ctx.obj = merge(ctx.obj, **{name: given.pop(name) for name in _COMMON})
+        advised.remember(ctx.obj.inventory, ctx.obj.cluster)
         command(ctx.obj, **given)
 
     own = list(inspect.signature(command, eval_str=True).parameters.values())[1:]

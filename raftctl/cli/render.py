@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TextIO
 
+from raftctl.cli.advised import has_command, with_selection
 from raftctl.cli.output import Output
 from raftctl.cli.shipped import locations, with_paths
 from raftctl.controller.process.log_lines import printable
@@ -114,15 +116,16 @@ def _fitting(columns: Sequence[Column], widths: Sequence[int], width: int) -> li
     return kept
 
 
-def line(text: str, style: str = "", *, label: str = "", file: TextIO | None = None) -> None:
-    """Print one line on stdout or `file`, with word wrap on a terminal.
+def line(text: str, style: str = "", *, label: str = "", file: TextIO | None = None, wraps: bool = True) -> None:
+    """Print one line on stdout or `file`. A raftctl command in it gets the user's -i and -c.
 
-    `label` is printed before the text. If there is a label, `style` applies only to the label."""
+    `label` is printed before the text. If there is a label, `style` applies only to the label. With `wraps`, a terminal
+    gets word wrap, unless the line has a command: a line break would be pasted with it."""
     from rich.text import Text
 
-    file = file or sys.stdout
+    file, text = file or sys.stdout, with_selection(text)
     shown = Text.assemble((label, style), text) if label else Text(text, style)
-    console(file).print(shown, soft_wrap=not file.isatty())
+    console(file).print(shown, soft_wrap=not (wraps and file.isatty()) or has_command(text))
 
 
 def result(lines: Sequence[str], value: object, output: Output) -> None:
@@ -146,13 +149,19 @@ def watch(draw: Callable[[int], RenderableType], pause: Callable[[], None], *, w
 
 
 def fail(error: RaftctlError) -> None:
-    """Print an error on stderr: what failed and why, then what to do."""
+    """Print an error on stderr: what failed, each cause, what state things are in, then what to do."""
+
+    def say(label: str, style: str, text: str) -> None:
+        line(_one_line(text), style, label=label, file=sys.stderr, wraps=False)
+
     reason = f" ({error.reason})" if isinstance(error, RefusedError) else ""
-    line(_one_line(f"{error}{reason}"), "red", label="error: ", file=sys.stderr)
+    say("error: ", "red", f"{error.what}{reason}")
+    for cause in error.causes:
+        say("cause: ", "yellow", cause)
     for note in getattr(error, "__notes__", ()):
-        line(_one_line(note), file=sys.stderr)
+        say("", "", note)
     if hint := with_paths(error.hint) or "; ".join(locations(str(error))):
-        line(_one_line(hint), "cyan", label="hint: ", file=sys.stderr)
+        say("hint: ", "cyan", hint)
 
 
 def say_where(text: str) -> None:
@@ -162,4 +171,5 @@ def say_where(text: str) -> None:
 
 
 def _one_line(text: str) -> str:
-    return printable(" ".join(text.split()))
+    """Join the lines of `text`. Blanks inside a line stay: they may be part of a path in a command."""
+    return printable(" ".join(filter(None, map(str.strip, re.split(r"[^\S ]", text)))))

@@ -30,8 +30,8 @@ class CommandResult(NamedTuple):
 
     @property
     def last_error(self) -> str:
-        """The last line on standard error. If raftctl itself failed, this is its error and not the hint below it."""
-        text = self.stderr.decode(errors="replace").strip().partition("\nhint: ")[0]
+        """The last line on standard error. If raftctl itself failed, this is its error with the causes."""
+        text = self.stderr.decode(errors="replace").strip().partition("\nhint: ")[0].replace("\ncause: ", ": ")
         return "".join(text.splitlines()[-1:]).removeprefix("error: ")
 
 

@@ -44,7 +44,7 @@ def test_the_survivor_of_three_continues_alone(stage: Stage) -> None:
             assert not stage.takes_a_write(survivor)
 
             every = stage.raftctl("force-members", *stage.sandbox.layout.names, "--confirm", "sandbox")
-            assert (every.returncode, f"`raftctl force-members {survivor}`" in every.stderr) == (1, True), every
+            assert (every.returncode, f"`raftctl force-members {survivor} -i " in every.stderr) == (1, True), every
             done = stage.raftctl("force-members", survivor, "--confirm", "sandbox")
             assert done.returncode == 0, (done, stage.story())
             assert writer.wait_for(20, 60), stage.story()

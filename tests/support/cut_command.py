@@ -12,7 +12,7 @@ from pathlib import Path
 from tests.support.program import start_program
 
 RUN_SECONDS = 120.0
-NO_STEPS = ("waiting: ", "warn: ", "error: ", "hint: ")  # what is waited for, and what was found
+NO_STEPS = ("waiting: ", "warn: ", "error: ", "cause: ", "hint: ")  # what is waited for, and what was found
 
 
 def cut_at_every_step(
