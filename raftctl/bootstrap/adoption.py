@@ -242,7 +242,9 @@ class Adoption:
             wait = min(self._timeout, _REACH_SECONDS)
             if problem := waiting.wait_for_member(self._api, host.member, timeout=wait, problem=self._unreached):
                 hint = f"see `journalctl -u raftctl-controller` on {host.name}"
-                raise RefusedError(f"{host.name}: its controller fails: {problem}", reason="not-reaching", hint=hint)
+                raise RefusedError(
+                    f"{host.name}: its controller fails", reason="not-reaching", causes=[problem], hint=hint
+                )
 
     def _unreached(self, facts: MemberFacts) -> str:
         """What a controller cannot reach from inside its unit. It would fence a mysqld that it cannot reach."""
@@ -346,7 +348,8 @@ class Adoption:
             last = works()
         if last:
             hint = "see `journalctl -u raftctl-controller` on the hosts"
-            error = RaftctlError(f"{host.name}: {wait:g} s after the controllers took over: {last}", hint=hint)
+            what = f"{host.name}: writes do not work {wait:g} s after the controllers took over"
+            error = RaftctlError(what, causes=[last], hint=hint)
             self._put_back(error)
             raise error
 

@@ -18,7 +18,7 @@ from raftctl.cluster.codec import from_json
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.versions import Versioned, require_known
-from raftctl.errors import NoQuorumError, RefusedError
+from raftctl.errors import NoQuorumError, RefusedError, of_member
 from raftctl.inventory.group_settings import with_kept
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, dump_secrets
@@ -56,13 +56,14 @@ def current_state(api: ApiClient, cluster: ClusterInventory) -> ClusterState:
     silent = {name: answer for name, answer in answers.items() if isinstance(answer, str)}
     state = newest_state(answers.values())
     if state is None:
-        why = "; ".join(f"{name}: {silent.get(name, 'not initialized')}" for name in answers)
-        raise NoQuorumError(f"no controller reports the cluster's state ({why})", hint="see `raftctl status`")
+        causes = [of_member(name, silent.get(name, "not initialized")) for name in answers]
+        raise NoQuorumError("no controller reports the cluster's state", causes=causes, hint="see `raftctl status`")
     check_members(cluster, state.members)
     for name, error in silent.items():
         raise RefusedError(
-            f"{name} does not answer: {error}",
+            f"{name} does not answer",
             reason="not-reporting",
+            causes=[error],
             hint=f"start it. If it is lost, run `raftctl member remove {name}` and delete it from the inventory",
         )
     return state
@@ -90,10 +91,11 @@ def check_members(cluster: ClusterInventory, existing: Mapping[str, Member]) -> 
         differences += [f"in the cluster, {name} has {change}" for change in changed]
     if differences:
         raise RefusedError(
-            f"the members of the running cluster differ from the inventory: {'; '.join(differences)}",
+            "the members of the running cluster differ from the inventory",
             reason="members-differ",
-            hint="change the members with `raftctl member`, or give a host its address in the cluster with "
-            "raftctl_address. If all hosts have new addresses, see docs/membership.md. "
+            causes=differences,
+            hint="change the members (see `raftctl member --help`), or give a host its address in the cluster "
+            "with raftctl_address. If all hosts have new addresses, see docs/membership.md. "
             "If the cluster never worked, delete raftctl_dir on its hosts and run `raftctl bootstrap` again",
         )
 

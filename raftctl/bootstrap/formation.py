@@ -20,7 +20,7 @@ from raftctl.cluster.state import Member
 from raftctl.cluster.status import build_status
 from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.controller.mysqld.executor import accounts_marks, login_mark
-from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
+from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.member_files.config import Secrets
@@ -42,25 +42,35 @@ def find_leader(api: ApiClient, members: Mapping[str, Member]) -> MemberFacts | 
     """Return the Raft leader's report about itself, or a text that says why there is none.
 
     Ignores a leader that has not applied its whole log yet, because its cluster state may lack decisions."""
-    answers = api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts)
+    return _leader(api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts))
+
+
+def _leader(answers: Mapping[str, MemberFacts | str]) -> MemberFacts | str:
     for facts in answers.values():
         if not isinstance(facts, str) and facts.raft.state == "leader":
             if 0 < facts.raft.applied_index == facts.raft.log_index:
                 return facts
             return f"the leader, {facts.node}, has not applied its whole log"
-    silent = [f"{name}: {answer}" for name, answer in answers.items() if isinstance(answer, str)]
-    if 2 * len(silent) >= len(members):
-        return f"too few controllers answer ({'; '.join(silent)})"
+    if 2 * sum(isinstance(answer, str) for answer in answers.values()) >= len(answers):
+        return "too few controllers answer"
     return "enough controllers answer, but none of them is the leader"
 
 
 def wait_for_leader(api: ApiClient, members: Mapping[str, Member], *, timeout: float) -> MemberFacts:
     """Return the leader's facts. Raises NoQuorumError after `timeout` seconds."""
-    found = poll(lambda: find_leader(api, members), timeout=timeout)
+    answers: dict[str, MemberFacts | str] = {}
+
+    def ask() -> MemberFacts | str:
+        answers.update(api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts))
+        return _leader(answers)
+
+    found = poll(ask, timeout=timeout)
     if isinstance(found, str):
+        silent = [of_member(name, answer) for name, answer in answers.items() if isinstance(answer, str)]
         raise NoQuorumError(
-            f"no leader is ready after {timeout:g} s: {found}",
-            hint="see `raftctl logs NAME` for each member; then run the same command again",
+            f"no leader is ready after {timeout:g} s",
+            causes=[found, *silent],
+            hint="see `raftctl logs`; then run the same command again",
         )
     return found
 
@@ -202,26 +212,26 @@ def wait_until_healthy(
     """Wait until the cluster has no issues but the `tolerated` ones, each given by code and member.
 
     After `timeout` seconds, raises RaftctlError with `what` and the remaining problems."""
-    shown = ""
+    problems: list[str] = []
 
     def ask() -> ClusterStatus | str:
-        nonlocal shown
         status = read_status(api, members)
         issues = [issue for issue in status.issues if (issue.code, issue.member) not in tolerated]
         # A single point of failure follows from other issues, and moves with the primary.
         issues = [issue for issue in issues if issue.code is not IssueCode.SINGLE_POINT_OF_FAILURE]
         if not issues:
             return status
-        problem = "; ".join(f"{issue.member}: {issue.text}" if issue.member else issue.text for issue in issues)
-        if problem != shown:
-            progress(f"waiting: {problem}")
-            shown = problem
-        return problem
+        found = [f"{issue.member}: {issue.text}" if issue.member else issue.text for issue in issues]
+        if found != problems:
+            progress(f"waiting: {'; '.join(found)}")
+            problems[:] = found
+        return "not healthy"
 
     status = poll(ask, timeout=timeout)
     if isinstance(status, str):
         raise RaftctlError(
-            f"{what} not healthy after {timeout:g} s: {status}",
+            f"{what} not healthy after {timeout:g} s",
+            causes=problems,
             hint="see `raftctl status`; you can run the same command again",
         )
     return status

@@ -76,7 +76,7 @@ def give_back(config_path: Path, *, is_primary: bool) -> None:
         try:
             earlier = from_stored(stored, EarlierValues, name=path)
         except msgspec.DecodeError as error:
-            raise UsageError(f"{path} is damaged: {error}", hint="delete it to uninstall without it") from None
+            raise UsageError(f"{path} is damaged", causes=[error], hint="delete it to uninstall without it") from None
     password = load_secrets(config.secrets_file).password(ADMIN_USER)
     with log_in(
         Endpoint(user=ADMIN_USER, password=password, unix_socket=config.mysql.socket, unit=config.services.mysqld_unit)

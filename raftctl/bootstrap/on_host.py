@@ -64,7 +64,7 @@ def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:
     machine, host = reach(host), located(host)
     target = None if host.services else read_platform(machine, host).target
     if target and (problem := runtime.unsuitable(target)):
-        raise errors.HostError(f"{host.name}: cannot kill mysqld: {problem}", hint="or power the host off")
+        raise errors.HostError(f"{host.name}: cannot kill mysqld", causes=[problem], hint="or power the host off")
     python = target.program if target else sys.executable
     place = [host.services, host.mysql_service, host.mysql_socket, HostLayout(host.directory).state]
     argv = [python, "-I", "-S", "-c", _KILL, *place, str(host.mysql_port), str(timeout)]
@@ -72,4 +72,4 @@ def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:
     result = machine.run(argv, data=sources, timeout=3 * timeout + COMMAND_SECONDS, check=False)  # up to three steps
     if result.status != 0:
         hint = "end it with `kill -9`, start it with `systemctl`, and run the same command again"
-        raise errors.HostError(f"{host.name}: cannot kill mysqld: {result.last_error}", hint=hint)
+        raise errors.HostError(f"{host.name}: cannot kill mysqld", causes=[result.last_error], hint=hint)

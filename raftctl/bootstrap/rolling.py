@@ -70,7 +70,7 @@ def change_in_turn(
         if problem := wait_for_member(api, plan.host.member, timeout=timeout, problem=_other_program):
             rest = f"; {', '.join(pending)} unchanged" if pending else ""
             hint = f"see `raftctl logs {name}`; then run `raftctl bootstrap` again"
-            raise RaftctlError(f"{name}: its controller does not start: {problem}{rest}", hint=hint)
+            raise RaftctlError(f"{name}: its controller does not start{rest}", causes=[problem], hint=hint)
 
 
 def _is_unsettled(status: ClusterStatus) -> bool:

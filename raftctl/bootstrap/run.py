@@ -350,7 +350,7 @@ class _Bootstrap:
         if state is not None:
             self._settings = state.settings
             self._report.warnings += [
-                warning(self._cluster.name, "settings", line, "change it with `raftctl config`")
+                warning(self._cluster.name, "settings", line, "change it: see `raftctl config set --help`")
                 for line in ineffective_settings(self._cluster, state)
             ]
         return state

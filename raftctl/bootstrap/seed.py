@@ -39,9 +39,11 @@ def prove_login(host: InventoryHost, *, source: InventoryHost, secrets: Secrets)
     try:
         run_on_host(host, "try-login", source.name, data=to_json(certificate))
     except HostError as error:
-        what = f"{host.name} could not replicate from {source.name}: {str(error).removeprefix(f'{host.name}: ')}"
+        what = f"{host.name} could not replicate from {source.name}"
         hint = f"check the firewall, and bind_address and the error log of {source.name}'s mysqld"
-        raise RefusedError(what, reason="no-login", hint=hint) from None
+        raise RefusedError(
+            what, reason="no-login", causes=[str(error).removeprefix(f"{host.name}: ")], hint=hint
+        ) from None
 
 
 def attach(host: InventoryHost, *, source: InventoryHost, secrets: Secrets) -> None:
@@ -70,7 +72,7 @@ def catch_up(
         if channel is None or channel.receiver is ReceiverState.OFF or not channel.applier_running:
             why = (channel and (channel.applier_error or channel.receiver_error)) or "no error is recorded"
             hint = f"see SHOW REPLICA STATUS on {name}"
-            raise RefusedError(f"{name}: replication has stopped: {why}", reason="not-replicating", hint=hint)
+            raise RefusedError(f"{name}: replication has stopped", reason="not-replicating", causes=[why], hint=hint)
         if is_close and channel.receiver is ReceiverState.ON:
             return
         what = channel.receiver_error or f"it is {gap} transactions behind"
@@ -115,9 +117,9 @@ def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progres
     hint = f"see mysqld's error log on {host.name}, then run the same command again"
     last = poll(lambda: _result(endpoint), timeout=RESTART_SECONDS_MAX)
     if isinstance(last, str):
-        raise RaftctlError(f"{host.name}: cannot confirm that the CLONE has finished: {last}", hint=hint)
+        raise RaftctlError(f"{host.name}: cannot confirm that the CLONE has finished", causes=[last], hint=hint)
     if last.state != "Completed":
-        raise RaftctlError(f"{host.name}: CLONE from {donor.name} {last.state.lower()}: {last.error}", hint=hint)
+        raise RaftctlError(f"{host.name}: CLONE from {donor.name} {last.state.lower()}", causes=[last.error], hint=hint)
     with log_in(endpoint) as conn:  # it has started with sync_relay_log = 1, and could not catch up with a busy donor
         by_hand.set_variables(conn, {"sync_relay_log": str(UNSYNCED_EVENTS)})
 

@@ -204,7 +204,9 @@ class ServerChange:
         try:
             services.restart(Unit.MYSQLD, timeout=RESTART_SECONDS)
         except HostError as error:
-            raise HostError(f"{self.host.name}: mysqld does not start: {error}", hint=self._where_to_look()) from None
+            raise HostError(
+                f"{self.host.name}: mysqld does not start", causes=[error], hint=self._where_to_look()
+            ) from None
         began = last_seen = time.monotonic()
         processes: set[int] = set()
         while (conn := self._answering()) is None:
@@ -247,8 +249,8 @@ class ServerChange:
                     self.harmless |= harmless_among(self._login, extra.restrict(seen.server_uuid))
                 except MySQLError as error:
                     what = f"{self.host.name} has transactions that {primary.host.name} lacks, and may have taken over"
-                    hint = f"look at {extra} in its binary log. raftctl could not: {error}"
-                    raise RefusedError(what, reason="other-primary", hint=hint) from None
+                    hint = f"look at {extra} in its binary log: raftctl could not"
+                    raise RefusedError(what, reason="other-primary", causes=[error], hint=hint) from None
                 if extra <= self.harmless:
                     return
             what = f"{self.host.name} seems to have taken over from {primary.host.name}"

@@ -33,8 +33,8 @@ class PreflightError(RefusedError):
     def __init__(self, findings: list[Finding]) -> None:
         failed = failures(findings)
         more = f" (the first of {len(failed)} problems)" if len(failed) > 1 else ""
-        what = f"{failed[0].host} failed the checks, so no host was set up: {failed[0].what}{more}"
-        super().__init__(what, reason="preflight", hint=failed[0].fix)
+        what = f"{failed[0].host} failed the checks, so no host was set up"
+        super().__init__(what, reason="preflight", causes=[f"{failed[0].what}{more}"], hint=failed[0].fix)
         self.findings = findings
 
 

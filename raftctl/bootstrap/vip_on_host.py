@@ -74,7 +74,7 @@ def survey(host: InventoryHost, settings: Settings, *, probes: bool) -> Survey:
     try:
         return from_json(machine.run(argv, data=sources, timeout=COMMAND_SECONDS).stdout, Survey)
     except msgspec.DecodeError as error:
-        raise HostError(f"{host.name}: {python} did not print valid JSON: {error}") from None
+        raise HostError(f"{host.name}: {python} did not print valid JSON", causes=[error]) from None
 
 
 def noted_address(host: InventoryHost) -> tuple[str, str] | None:

@@ -79,7 +79,11 @@ def show_findings(findings: Sequence[Finding]) -> None:
     for finding in findings:
         if finding.severity != "pass":
             fix = f" ({finding.fix})" if finding.fix else ""
-            line(f"{finding.severity}: {finding.host}: {finding.check}: {finding.what}{fix}", file=sys.stderr)
+            line(
+                f"{finding.severity}: {finding.host}: {finding.check}: {finding.what}{fix}",
+                file=sys.stderr,
+                wraps=False,
+            )
     say_where(" ".join(finding.fix for finding in findings))
 
 
@@ -87,4 +91,5 @@ def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> 
     """Raise NoQuorumError if the login failed on every host."""
     silent = [finding for finding in findings if finding.check == "host" and finding.severity == "fail"]
     if len(silent) == len(cluster.hosts):
-        raise NoQuorumError(f"cannot reach any host of {cluster.name}: {silent[0].what}", hint=silent[0].fix)
+        causes = [f"{finding.host}: {finding.what}" for finding in silent]
+        raise NoQuorumError(f"cannot reach any host of {cluster.name}", causes=causes, hint=silent[0].fix)

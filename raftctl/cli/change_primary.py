@@ -90,7 +90,8 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
     if after.primary == before.primary or (to and after.primary != to):
         what = f"{kind} to {body.target}" if body.target else kind
         raise RefusedError(
-            f"the {what} failed: {_why(cluster, index)}. After {seconds:.2f} s, the primary is {after.primary}",
+            f"the {what} failed: after {seconds:.2f} s, the primary is {after.primary}",
+            causes=_why(cluster, index),
             reason="not-achieved",
             hint="see `raftctl history` and `raftctl status`",
         )
@@ -137,12 +138,12 @@ def _is_writable(cluster: Cluster, primary: Member | None, told: MemberFacts, se
     return mysql is not None and mysql.state is MySQLState.PRIMARY and seen is not None and seen.writable
 
 
-def _why(cluster: Cluster, index: int) -> str:
+def _why(cluster: Cluster, index: int) -> list[str]:
     """Explain why the requested member did not become the primary."""
     try:
-        return why_given_up(cluster, index) or "raftctl chose another member"
+        return [why_given_up(cluster, index) or "raftctl chose another member"]
     except NoQuorumError as error:
-        return f"the reason is unknown, because {error}"
+        return [f"the reason is unknown, because raftctl {error.what}", *error.causes]
 
 
 def _report(output: Output, before: ClusterStatus, after: ClusterState, seconds: float) -> None:

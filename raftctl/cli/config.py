@@ -154,7 +154,7 @@ def _in_editor(text: bytes) -> bytes:
         try:
             done = subprocess.run([*shlex.split(editor), file.name], check=False)
         except (OSError, ValueError) as error:
-            raise RaftctlError(f"cannot run the editor {editor}: {error}", hint="set EDITOR") from None
+            raise RaftctlError(f"cannot run the editor {editor}", causes=[error], hint="set EDITOR") from None
         if done.returncode != 0:
             raise RaftctlError(f"{editor} ended with status {done.returncode}, so no setting was changed")
         return Path(file.name).read_bytes()  # an editor may have replaced the file

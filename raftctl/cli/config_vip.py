@@ -30,7 +30,12 @@ def consequences(inventory: ClusterInventory, state: ClusterState, wanted: Setti
     failed = failures(findings)
     show_findings([finding for finding in findings if finding not in failed[:1]])
     if failed:
-        raise RefusedError(f"{failed[0].host}: {failed[0].what}", reason="preflight", hint=failed[0].fix)
+        raise RefusedError(
+            "cannot change the VIP",
+            reason="preflight",
+            causes=[f"{failed[0].host}: {failed[0].what}"],
+            hint=failed[0].fix,
+        )
     lines = [f"{state.primary} releases {old}, and ends the connections to that address"] if old and old != new else []
     return lines + ([f"{state.primary} holds {new}, which then moves with the primary"] if new and old != new else [])
 
@@ -60,7 +65,9 @@ def wait_until_held(cluster: Cluster, address: str, timeout: float | None) -> No
 
     if why := poll(problem, timeout=timeout or TAKE_SECONDS):
         raise RaftctlError(
-            f"the setting is changed, but {why}", hint="see `raftctl status`, or run `raftctl config undo`"
+            f"the setting is changed, but the primary does not hold {address}",
+            causes=[why],
+            hint="see `raftctl status`, or run `raftctl config undo`",
         )
 
 

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from raftctl.cli.advised import with_selection, wrapped
 from raftctl.cli.bootstrap import require_any_host
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.output import Output
-from raftctl.cli.render import Cell, Column, console, emit, say_where, table
+from raftctl.cli.render import console, emit, say_where
+from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RefusedError
 
 if TYPE_CHECKING:
     from raftctl.bootstrap.checks.finding import Finding
+
+_TEXT_WIDTH_MIN = 22
 
 
 @with_options
@@ -41,14 +45,25 @@ def doctor(options: Options) -> None:
 
 
 def _show(findings: list[Finding]) -> None:
+    """Print a table. Rich's would break the commands in the last column."""
+    from rich.text import Text
+
     styles = {"pass": "green", "warn": "yellow", "fail": "red"}
     order = {finding.host: number for number, finding in reversed(list(enumerate(findings)))}
-    rows = []
-    for finding in sorted(findings, key=lambda finding: order[finding.host]):
-        result = Cell(finding.severity, styles[finding.severity])
-        rows.append([result, Cell(finding.host), Cell(finding.check), Cell(finding.what)])
-        if finding.fix:  # in a row of its own, because a cell shows a line break as an escape
-            rows.append([Cell(""), Cell(""), Cell(""), Cell(f"-> {finding.fix}")])
+    host_width = max(map(len, ["HOST", *order]))
+    check_width = max(map(len, ["CHECK", *(finding.check for finding in findings)]))
     screen = console()
-    columns = [Column("RESULT"), Column("HOST"), Column("CHECK"), Column("FINDING -> FIX", wraps=True)]
-    screen.print(table(columns, rows, screen.width))
+
+    def row(result: str, host: str, check: str, text: str, style: str = "") -> None:
+        left = Text.assemble(
+            (result.ljust(6), styles.get(result, "")), f"  {host:{host_width}}  {check:{check_width}}  "
+        )
+        for part in wrapped(printable(text), max(_TEXT_WIDTH_MIN, screen.width - len(left))) or [""]:
+            screen.print(left + part, style=style, soft_wrap=True)
+            left = Text(" " * len(left))
+
+    row("RESULT", "HOST", "CHECK", "FINDING -> FIX", "bold")
+    for finding in sorted(findings, key=lambda finding: order[finding.host]):
+        row(finding.severity, finding.host, finding.check, finding.what)
+        if finding.fix:
+            row("", "", "", f"-> {with_selection(finding.fix)}")

@@ -42,7 +42,8 @@ def explain(options: Options, name: Lost = "") -> None:
     now = cluster.require_quorum(options.timeout)
     name = cluster.inventory.full_name(name, (row.name for row in now.members))
     if name and name not in {row.name for row in now.members}:
-        raise UsageError(f"{name} is not a member of {cluster.name}", hint="see `raftctl status`")
+        hint = f"name one of {', '.join(row.name for row in now.members)}"
+        raise UsageError(f"{name} is not a member of {cluster.name}", hint=hint)
     path = f"/v1/explain?member={name}"
     found = cluster.api.fetch(cluster.in_order(now), path, options.timeout or ASK_SECONDS, Explanation)
     if options.output is Output.TABLE:

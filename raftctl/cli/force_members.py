@@ -135,7 +135,10 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
         "from the command, and add --fence",
     }
     return RefusedError(
-        "; ".join(r.text for r in refusals), reason=first.reason.value, hint=hints.get(first.reason, "")
+        "cannot force the membership",
+        reason=first.reason.value,
+        causes=[refusal.text for refusal in refusals],
+        hint=hints.get(first.reason, ""),
     )
 
 

@@ -11,7 +11,7 @@ from raftctl.cli import render
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.output import Output
 from raftctl.cluster.events import Event
-from raftctl.errors import NoQuorumError
+from raftctl.errors import NoQuorumError, of_member
 
 if TYPE_CHECKING:
     from raftctl.client.cluster import Cluster
@@ -72,6 +72,6 @@ def newest(cluster: Cluster, timeout: float | None = None) -> list[HistoryEntry]
     answers = cluster.fetch_all("/v1/history", timeout, list[HistoryEntry])
     found = [answer for answer in answers.values() if not isinstance(answer, str)]
     if not found:
-        errors = "; ".join(f"{name}: {answer}" for name, answer in answers.items())
-        raise NoQuorumError(f"cannot read the history from any controller ({errors})", hint="see `raftctl status`")
+        causes = [of_member(name, str(answer)) for name, answer in answers.items()]
+        raise NoQuorumError("cannot read the history from any controller", causes=causes, hint="see `raftctl status`")
     return max(found, key=lambda entries: entries[-1].index if entries else 0)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import itertools
+import sys
 import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli import render
 from raftctl.cli.completion import members
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.output import Output
@@ -61,10 +63,12 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
     count = last or (200 if since is None else 0)
     found = _read_all(hosts, since=since, last=count, timeout=timeout)
     errors = {name: answer for name, answer in found.items() if isinstance(answer, str)}
-    for name, error in errors.items():
-        typer.echo(f"warning: {name}: {error}", err=True)
+    causes = [f"{name}: {error}" for name, error in errors.items()]
     if len(errors) == len(hosts):
-        raise NoQuorumError(f"cannot read the logs of any host of {cluster.name}", hint="see `raftctl doctor`")
+        what = f"cannot read the logs of any host of {cluster.name}"
+        raise NoQuorumError(what, causes=causes, hint="see `raftctl doctor`")
+    for cause in causes:
+        render.line(cause, "yellow", label="warning: ", file=sys.stderr)
     lines = _merged(found)[-count:]
     screen = console()
     if follow:

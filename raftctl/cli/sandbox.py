@@ -137,7 +137,8 @@ def up(
     given = None if nodes is None and shape == Shape() else shape
     with shown() as progress:
         sandbox = bring_up(directory, given, timeout=options.timeout, progress=progress)
-    text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {sandbox.inventory} status"
+    inventory = shlex.quote(str(sandbox.inventory))
+    text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {inventory} status"
     lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)
     if address := sandbox.layout.cluster_settings.get("vip.address"):
         lines.append(f"the VIP in its inventory is {address}")
@@ -188,7 +189,7 @@ def add(
     sandbox = _open(directory)
     with exclusive(sandbox.directory), shown() as progress:
         name = sandbox.add(witness=witness, progress=progress)
-    text = f"{name} is up; `raftctl -i {sandbox.inventory} member add {name}` adds it to the cluster"
+    text = f"{name} is up; `raftctl -i {shlex.quote(str(sandbox.inventory))} member add {name}` adds it to the cluster"
     _report(sandbox, [text] if sandbox.has_cluster() else [f"{name} is up", *_before_bootstrap(sandbox)], options)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import queue
+import shlex
 import socket
 import ssl
 import threading
@@ -22,7 +23,7 @@ import msgspec
 from raftctl import tls
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.state import Member
-from raftctl.errors import HostError, NoQuorumError, RaftctlError, RefusedError, UsageError
+from raftctl.errors import HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
 
 T = TypeVar("T")
 M = TypeVar("M")
@@ -60,12 +61,13 @@ class CallError(Exception):
 class ApiRefusal(msgspec.Struct, frozen=True):
     """Body of every answer except 200.
 
-    `leader`: the member to ask instead, if only the leader can answer."""
+    `leader`: the member to ask instead, if only the leader can answer. `causes`: the parts of `text`, if known."""
 
     reason: str = ""
     text: str = ""
     hint: str = ""
     leader: str = ""
+    causes: tuple[str, ...] = ()
 
 
 class NoCertificatesError(UsageError):
@@ -100,7 +102,8 @@ class ApiClient:
                 )
             if key.exists() and key.stat().st_mode & 0o077:
                 raise UsageError(
-                    f"{key}: other users can read this key and control the cluster", hint=f"chmod 600 {key}"
+                    f"{key}: other users can read this key and control the cluster",
+                    hint=f"chmod 600 {shlex.quote(str(key))}",
                 )
         except OSError as error:
             hint = "run the command as the user who ran `raftctl bootstrap`, or copy the directory"
@@ -141,12 +144,12 @@ class ApiClient:
                 if answer.status == http.HTTPStatus.OK:
                     return decode(answer.body, kind)
             except CallError as error:
-                errors.append(f"{name}: {error}")
+                errors.append(of_member(name, error))
                 continue
             if answer.status == http.HTTPStatus.CONFLICT:
                 raise _refused(answer)
             errors.append(f"{name}: {_refusal(answer).text}")
-        raise NoQuorumError(f"no controller gave a usable answer: {'; '.join(errors)}", hint="see `raftctl status`")
+        raise NoQuorumError("no controller gave a usable answer", causes=errors, hint="see `raftctl status`")
 
     def get(self, member: Member, path: str, timeout: float, kind: type[T]) -> T:
         """GET `path` from one member and decode the answer as `kind`. Raises CallError."""
@@ -178,7 +181,8 @@ class ApiClient:
             except CallError as error:
                 if error.sent:
                     raise RaftctlError(
-                        f"the outcome of the request to {name} is unknown: {error}",
+                        f"the outcome of the request to {name} is unknown",
+                        causes=[error],
                         hint="check `raftctl status` and `raftctl history` before you try again",
                     ) from None
                 errors[name] = str(error)
@@ -190,7 +194,8 @@ class ApiClient:
                 if refusal.leader in members and time.monotonic() < began + LEADER_SECONDS:
                     waiting = list(dict.fromkeys([refusal.leader, *waiting, name]))
         raise NoQuorumError(
-            f"no controller handled the request: {'; '.join(f'{name}: {error}' for name, error in errors.items())}",
+            "no controller handled the request",
+            causes=[of_member(name, error) for name, error in errors.items()],
             hint="run `raftctl status` to see which members are missing",
         )
 
@@ -344,6 +349,8 @@ def _refused(answer: Answer) -> RaftctlError:
     if refusal.reason == UNKNOWN_MEMBER:
         return UsageError(refusal.text, hint=refusal.hint or "see `raftctl status` for the members")
     hint = refusal.hint or "see `raftctl status` and `raftctl explain`"
+    if len(refusal.causes) > 1:
+        return RefusedError("the cluster refused the request", reason=refusal.reason, causes=refusal.causes, hint=hint)
     return RefusedError(refusal.text, reason=refusal.reason, hint=hint)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import getpass
 import os
+import re
 import socket
 import time
 from collections.abc import Callable, Mapping
@@ -24,7 +25,7 @@ from raftctl.cluster.issues import NOT_ASKED
 from raftctl.cluster.state import ClusterState, Member, MemberRole, ServerCertificate
 from raftctl.cluster.status import Answer, DirectAnswer, build_status
 from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode, MemberRow
-from raftctl.errors import NoQuorumError, UsageError
+from raftctl.errors import NoQuorumError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 
 _ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, members only in the Raft log, mysqlds
@@ -32,6 +33,8 @@ MEMBER_SECONDS = 1.0  # for each round, unless --timeout says otherwise
 PATIENT_SECONDS = 12.0  # total time for the second attempt, before raftctl refuses a change because there is no quorum
 SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _CLUSTERS_AT_ONCE = 16  # with more, this machine's own TLS work takes longer than MEMBER_SECONDS
+# The parts of the issue `member-unreachable` that do not say why a controller is missing.
+_BESIDE_THE_QUORUM = re.compile(r"^the controller gives no status: |\. MySQL gives no status: .*?(?=\. Another |$)")
 
 T = TypeVar("T")
 
@@ -129,10 +132,7 @@ class Cluster:
         if not now.quorum.ok and timeout is None:
             now = self.status(PATIENT_SECONDS)
         if not now.quorum.ok:
-            why = "; ".join(issue.text for issue in now.issues if issue.code is IssueCode.NO_QUORUM)
-            raise NoQuorumError(
-                f"{self.name} has no quorum: {why}", hint="run `raftctl status` to see which members are missing"
-            )
+            raise _no_quorum(now)
         return now
 
     def in_order(self, now: ClusterStatus) -> dict[str, Member]:
@@ -211,6 +211,24 @@ class Cluster:
             else:
                 found[name] = DirectAnswer(mysql=outcome, error=error)
         return found
+
+
+def _no_quorum(now: ClusterStatus) -> NoQuorumError:
+    silent = {issue.member: issue.text for issue in now.issues if issue.code is IssueCode.MEMBER_UNREACHABLE}
+    causes = [issue.text for issue in now.issues if issue.code is IssueCode.NO_QUORUM]
+    causes += [of_member(str(name), _BESIDE_THE_QUORUM.sub("", text)) for name, text in silent.items()]
+    missing = [row.name for row in now.members if row.name in silent]
+    survivors = [row.name for row in now.members if row.name not in silent]
+    if not survivors:  # the fault may be on this machine: its network, its certificate or its clock
+        hint = "run `raftctl doctor`: it checks the hosts, their controllers and the certificates"
+    elif now.quorum.reachable >= now.quorum.required:
+        hint = "wait some seconds for a leader. If `raftctl status` shows none, check the network between the members"
+    else:
+        hint = (
+            f"start the hosts and controllers of {', '.join(missing)}; see `raftctl logs {' '.join(missing)}`. "
+            f"If they are lost for good, see `raftctl force-members {' '.join(survivors)} --dry-run`"
+        )
+    return NoQuorumError(f"{now.cluster} has no quorum", causes=causes, hint=hint)
 
 
 def open_cluster(options: Selection) -> Cluster:

@@ -61,6 +61,7 @@ def wait_until_used(
     The wait ends when `problem` returns "". Raises RaftctlError after `timeout` seconds."""
     if last := wait_for_member(api, member, timeout=timeout, problem=problem):
         raise RaftctlError(
-            f"{member.name} does not use its new {what} after {timeout:g} s: {last}",
-            hint="see `raftctl status` and `raftctl logs`; run the same command again to continue",
+            f"{member.name} does not use its new {what} after {timeout:g} s",
+            causes=[last],
+            hint=f"see `raftctl status` and `raftctl logs {member.name}`; run the same command again to continue",
         )

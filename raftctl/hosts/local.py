@@ -46,8 +46,8 @@ class LocalHost:
                 process.wait()
         result = CommandResult(process.returncode, stdout, stderr)
         if check and result.status != 0:
-            why = f": {result.last_error}" if result.last_error else ""
-            raise HostError(f"{self.name}: {program} failed with status {result.status}{why}")
+            causes = filter(None, [result.last_error])
+            raise HostError(f"{self.name}: {program} failed with status {result.status}", causes=causes)
         return result
 
     def read_file(self, path: str) -> bytes | None:
@@ -99,4 +99,4 @@ class LocalHost:
         try:
             yield
         except OSError as error:
-            raise HostError(f"{self.name}: {what}: {error.strerror or error}") from None
+            raise HostError(f"{self.name}: {what}", causes=[error.strerror or error]) from None

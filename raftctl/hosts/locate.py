@@ -133,7 +133,7 @@ def survey(machine: Host, host: InventoryHost) -> list[Server]:
     try:
         return msgspec.json.decode(output.strip().rpartition(b"\n")[2], type=list[Server])
     except msgspec.DecodeError as error:
-        raise NotLocated(f"{host.name}: cannot read the list of mysqld processes: {error}") from None
+        raise NotLocated(f"{host.name}: cannot read the list of mysqld processes", causes=[error]) from None
 
 
 def choose(host: InventoryHost, servers: Sequence[Server]) -> Server:

@@ -99,7 +99,7 @@ def parse_journal(output: bytes, *, host: str, units: dict[str, str]) -> Iterato
             entry = msgspec.json.decode(line, type=_Entry)
             at = dt.datetime.fromtimestamp(int(entry.at) / 1e6, dt.UTC)
         except (msgspec.DecodeError, ValueError) as error:
-            raise HostError(f"{host}: cannot parse the output of journalctl: {error}") from None
+            raise HostError(f"{host}: cannot parse the output of journalctl", causes=[error]) from None
         text = bytes(entry.message).decode(errors="replace") if isinstance(entry.message, list) else entry.message
         unit = entry.unit if entry.unit in units else entry.about
         yield LogLine(at, host, units.get(unit, unit), _plain(text or "", host))

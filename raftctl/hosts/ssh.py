@@ -103,8 +103,8 @@ class SSHHost:
         if result.status in _KILLED and time.monotonic() - began >= timeout:
             raise HostError(f"{self.name}: {program} did not finish within {timeout:g} s")
         if check and result.status != 0:
-            why = f": {result.last_error}" if result.last_error else ""
-            raise HostError(f"{self.name}: {program} failed with status {result.status}{why}")
+            causes = filter(None, [result.last_error])
+            raise HostError(f"{self.name}: {program} failed with status {result.status}", causes=causes)
         return result
 
     def _exec(self, argv: Sequence[str], *, data: bytes, deadline: float, what: str) -> CommandResult:
@@ -171,7 +171,7 @@ class SSHHost:
         timeout = FILE_SECONDS + TRANSFER_SECONDS_PER_MEGABYTE * len(data) / 1e6
         result = self.run(["sh", "-c", script, "sh", *args], data=data, timeout=timeout, check=False)
         if result.status not in accept:
-            raise HostError(f"{self.name}: {what}: {result.last_error or f'exit status {result.status}'}")
+            raise HostError(f"{self.name}: {what}", causes=[result.last_error or f"exit status {result.status}"])
         return result
 
     # --- sockets ---------------------------------------------------------------------------------------
@@ -193,7 +193,7 @@ class SSHHost:
             if channel.recv(1) != b"+":
                 reason = CommandResult(-1, b"", channel.makefile_stderr("rb").read(4096)).last_error
                 channel.close()
-                raise HostError(f"{self.name}: cannot reach {path}: {reason}")
+                raise HostError(f"{self.name}: cannot reach {path}", causes=[reason])
             channel.settimeout(None)
             return as_socket(channel)
 
@@ -205,7 +205,7 @@ class SSHHost:
         except HostError as error:
             if str(error).startswith(f"{self.name}: "):
                 raise
-            raise HostError(f"{self.name}: {error}", hint=error.hint) from None
+            raise HostError(f"{self.name}: {error.what}", causes=error.causes, hint=error.hint) from None
 
     @contextmanager
     def _translated(self, what: str) -> Iterator[None]:
@@ -213,7 +213,7 @@ class SSHHost:
             yield
         except (paramiko.SSHException, OSError, EOFError) as error:
             reason = "no answer in time" if isinstance(error, TimeoutError) else str(error) or "the connection ended"
-            raise HostError(f"{self.name}: {what}: {reason}") from None
+            raise HostError(f"{self.name}: {what}", causes=[reason]) from None
 
 
 def _send(channel: paramiko.Channel, data: bytes) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import shlex
 import socket
 import subprocess
 import threading
@@ -81,7 +82,9 @@ class SSHConnections:
             if isinstance(error, HostError):
                 raise
             raise HostError(
-                f"{access.host}: SSH as {route.user} failed: {str(error) or 'the connection ended'}"
+                f"{access.host}: SSH as {route.user} failed",
+                causes=[str(error) or "the connection ended"],
+                hint=_check_address(route),
             ) from None
         transport.set_keepalive(KEEPALIVE_SECONDS)
         return SSHConnection(transport, route)
@@ -100,7 +103,8 @@ class SSHConnections:
             return jump_host.forward(route.address, route.port, timeout=CONNECT_SECONDS)
         except (paramiko.SSHException, EOFError) as error:
             raise HostError(
-                f"{access.host}: jump host {last.host} cannot reach {join_address(route.address, route.port)}: {error}"
+                f"{access.host}: jump host {last.host} cannot reach {join_address(route.address, route.port)}",
+                causes=[error],
             ) from None
 
 
@@ -111,11 +115,20 @@ def _tcp(access: SSHAccess, route: Route) -> socket.socket:
         reason = f"no answer within {CONNECT_SECONDS:g} s" if isinstance(error, TimeoutError) else error.strerror
         where = join_address(route.address, route.port)
         alias = "" if access.host == route.address else f"{access.host}: "
-        raise HostError(f"{alias}no SSH connection to {where}: {reason or error}") from None
+        raise HostError(
+            f"{alias}no SSH connection to {where}", causes=[reason or error], hint=_check_address(route)
+        ) from None
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     with contextlib.suppress(AttributeError, OSError):  # only Linux has it
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_MILLISECONDS)
     return stream
+
+
+def _check_address(route: Route) -> str:
+    hint = "check that the host is up, and its ansible_host and ansible_port"
+    if route.jumps or route.proxy_command:
+        return hint
+    return f"{hint}: try `{shlex.join(['ssh', '-p', str(route.port), '-l', route.user, route.address])}`"
 
 
 def _program(command: str) -> socket.socket:
@@ -141,7 +154,7 @@ def _log_in(transport: paramiko.Transport, access: SSHAccess, route: Route) -> N
     if locked:
         raise HostError(
             f"{what}, and {locked[0]} has a passphrase or needs an agent",
-            hint=f"add the key to an SSH agent: `ssh-add {locked[0]}`",
+            hint=f"add the key to an SSH agent: `ssh-add {shlex.quote(str(locked[0]))}`",
         )
     raise HostError(
         what,

@@ -136,7 +136,9 @@ def _ask_ssh(access: SSHAccess, *first: str) -> _Options:
         found[name].append(value)
     if done.returncode != 0 or not {"hostname", "port", "user"} <= found.keys():
         why = " ".join(done.stderr.decode(errors="replace").split())[:300]
-        raise HostError(f"{access.host}: cannot use the SSH configuration: {why}", hint=f"try `ssh -G {access.host}`")
+        raise HostError(
+            f"{access.host}: cannot use the SSH configuration", causes=[why], hint=f"try `ssh -G {access.host}`"
+        )
     return dict(found)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import signal
 import socket
 import time
@@ -72,9 +73,13 @@ class SupervisorServices:
                 with connection.makefile("rb") as stream:
                     answer = json.loads(stream.readline())
         except (OSError, ValueError) as error:
+            host = self._socket_path.parent.parent  # the socket is SANDBOX/NAME/run/supervisor.sock
+            which = shlex.join([str(host.parent), host.name])
             raise HostError(
-                f"the host's supervisor does not answer at {self._socket_path}: {error}",
-                hint="if the sandbox host is down, run `raftctl sandbox start DIR NAME`; if frozen, use `thaw` instead",
+                f"the host's supervisor does not answer at {self._socket_path}",
+                causes=[error],
+                hint=f"if the sandbox host is down, run `raftctl sandbox start {which}`; "
+                f"if it is frozen, run `raftctl sandbox thaw {which}`",
             ) from error
         if not answer["ok"]:
             raise HostError(str(answer["error"]))

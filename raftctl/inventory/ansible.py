@@ -23,7 +23,7 @@ def listed(path: Path) -> dict[str, Any]:
     try:
         found = json.loads(output, object_hook=_tagged)
     except ValueError as error:
-        raise UsageError(f"{path}: ansible-inventory printed no JSON: {error}") from None
+        raise UsageError(f"{path}: ansible-inventory printed no JSON", causes=[error]) from None
     variables = found.pop("_meta")["hostvars"]
     groups = {
         name: {
@@ -74,7 +74,8 @@ def _run(name: str, arguments: list[str], path: Path) -> bytes:
             hint="set ANSIBLE_VAULT_PASSWORD_FILE, or vault_password_file in ansible.cfg",
         )
     raise UsageError(
-        f"Ansible cannot read {path}: {_reason(done.stderr.decode(errors='replace'))}",
+        f"Ansible cannot read {path}",
+        causes=[_reason(done.stderr.decode(errors="replace"))],
         hint=f"try `{name} -i {path} --list`. If a file is encrypted, set ANSIBLE_VAULT_PASSWORD_FILE",
     )
 

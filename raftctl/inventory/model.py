@@ -184,7 +184,8 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
         if name is None:
             if len(names) > 1:
                 raise UsageError(
-                    f"{self.path} contains several clusters: {', '.join(names)}", hint="choose one with -c NAME"
+                    f"{self.path} contains several clusters: {', '.join(names)}",
+                    hint=f"choose one with -c, for example -c {names[0]}",
                 )
             return self.clusters[names[0]]
         if name not in self.clusters:

@@ -90,7 +90,7 @@ def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
         except UsageError as error:
             if b"raftctl" in data:
                 raise
-            raise OtherFileError(str(error), hint=error.hint) from None
+            raise OtherFileError(error.what, causes=error.causes, hint=error.hint) from None
 
 
 def _variable_files(path: Path, depth: int = 0) -> Iterator[Path]:

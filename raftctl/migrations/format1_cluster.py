@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shlex
 import time
 from collections.abc import Callable
 from typing import Final
@@ -156,7 +157,7 @@ class Migration:
             if not host.services:
                 self._platforms[host.name] = system.read_platform(reach(host), host)
         except HostError as error:
-            raise _refusal(str(error), "not-reporting", error.hint or "all hosts must answer") from None
+            raise _refusal(error, "not-reporting", error.hint or "all hosts must answer") from None
 
     def _secrets(self) -> Secrets:
         if self._old_credentials:
@@ -189,7 +190,7 @@ class Migration:
     def _check_host(self, host: InventoryHost) -> None:
         if host.services and (self._files[host.name].is_old or _has_old_supervisor(host)):
             what = f"{host.name} is a host of a sandbox"
-            raise _refusal(what, "sandbox", f"run `raftctl sandbox up {self._cluster.path.parent}`")
+            raise _refusal(what, "sandbox", f"run `raftctl sandbox up {shlex.quote(str(self._cluster.path.parent))}`")
         if host.name in self._platforms and (problem := system.unsuitable(host, self._platforms[host.name])):
             raise _refusal(f"{host.name}: {problem}", "preflight", "docs/requirements.md lists what hosts need")
         if host.has_mysql:
@@ -260,5 +261,5 @@ def _start(host: InventoryHost) -> None:
         start_units(host)
 
 
-def _refusal(what: str, reason: str, hint: str) -> RefusedError:
-    return RefusedError(f"cannot migrate the cluster from raftctl 0.1.0: {what}", reason=reason, hint=hint)
+def _refusal(cause: str | Exception, reason: str, hint: str) -> RefusedError:
+    return RefusedError("cannot migrate the cluster from raftctl 0.1.0", reason=reason, causes=[cause], hint=hint)

@@ -294,6 +294,7 @@ def _readable(member: MemberFiles, path: str) -> Iterator[None]:
         yield
     except msgspec.DecodeError as error:
         raise CorruptLogError(
-            f"{member.machine.name}: cannot read {path}: {error}",
+            f"{member.machine.name}: cannot read {path}",
+            causes=[error],
             hint="with raftctl 0.1.0, remove this member from the cluster and add it again",
         ) from None

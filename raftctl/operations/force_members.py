@@ -218,7 +218,7 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     Raises RefusedError, MySQLError."""
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
     if refusals := judge_again(rules, cluster.members(), _ask_all(cluster, secrets), plan):
-        raise _came_back("; ".join(refusal.text for refusal in refusals), refusals[0].reason)
+        raise _came_back([refusal.text for refusal in refusals], refusals[0].reason)
     if cluster.engine is Engine.GROUP:
         return  # the survivors' mysqlds are killed next
     left = GTIDSet()
@@ -234,12 +234,12 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
             left -= rules.holdings(observe(conn)) or GTIDSet()
     if left:
         why = f"the planned primary, {plan.target}, lacks {left.count()} new transactions ({left})"
-        raise _came_back(why, ForceReason.PLAN_CHANGED)
+        raise _came_back([why], ForceReason.PLAN_CHANGED)
 
 
-def _came_back(why: str, reason: ForceReason) -> RefusedError:
+def _came_back(causes: list[str], reason: ForceReason) -> RefusedError:
     hint = "if `raftctl status` shows that the cluster does not continue by itself, run the command again"
-    return RefusedError(f"cancelled, because a lost host came back: {why}", reason=reason.value, hint=hint)
+    return RefusedError("cancelled, because a lost host came back", reason=reason.value, causes=causes, hint=hint)
 
 
 def _end_old_group(members: Sequence[InventoryHost]) -> None:
@@ -298,9 +298,11 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
         with contextlib.suppress(HostError):
             _start_controller(donor)  # the donor may already have the new log
         names = ", ".join(stopped)
-        there = "There, the controller stays stopped and mysqld accepts no writes"
-        state = f". The command did not finish on {names}. {there}" if names else ""
-        raise HostError(f"{str(error) or 'interrupted'}{state}", hint=hint) from error
+        cause = error if isinstance(error, HostError) else "interrupted"
+        failure = HostError("the command did not finish", causes=[cause], hint=hint)
+        if names:
+            failure.add_note(f"on {names}, the controller stays stopped and mysqld accepts no writes")
+        raise failure from error
 
 
 def choose_log_donor(ends: Mapping[str, LogEnd], *, target: str, incarnation: int) -> tuple[str, int]:
@@ -339,7 +341,8 @@ def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, *, timeout:
     member = cluster.host(plan.target).member
     if last := wait_for_member(api_of(cluster), member, timeout=timeout, problem=problem):
         raise NoQuorumError(
-            f"the membership changed, but {plan.target} is not writable after {timeout:g} s: {last}",
+            f"the membership changed, but {plan.target} is not writable after {timeout:g} s",
+            causes=[last],
             hint=f"see `raftctl status` and `raftctl logs {plan.target}`",
         )
 

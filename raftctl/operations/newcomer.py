@@ -127,7 +127,8 @@ class Newcomer:
         if what := poll(lambda: foreign_data(rest, read_ours()) or None, timeout=_REPORT_SECONDS):
             name = self.host.name
             raise RefusedError(
-                f"{name} has data that the cluster lacks, and adding {name} would delete it: {what}",
+                f"{name} has data that the cluster lacks, and adding {name} would delete it",
+                causes=[what],
                 reason="foreign-data",
                 hint=f"save what you need, then use --force-rebuild {name} to replace all its data",
             )

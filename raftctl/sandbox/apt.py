@@ -132,7 +132,7 @@ class PrivateApt:
         result = _run(["apt-get", "update"], _UPDATE_TIMEOUT_S, self._environment)
         if not any((self._directory / "lists").glob("*Packages*")):
             what = f"apt cannot read the package lists of {self._source.name}"
-            raise HostError(f"{what}: {_first_error(result.stderr)}", hint=_NETWORK_HINT)
+            raise HostError(what, causes=[_first_error(result.stderr)], hint=_NETWORK_HINT)
 
     def resolve(self, packages: Sequence[str]) -> list[Package]:
         """Return `packages` and all their dependencies, even if this machine has them already.
@@ -163,7 +163,8 @@ class PrivateApt:
                 time.sleep(0.1)
         if process.returncode != 0:
             raise HostError(
-                f"cannot download from {self._source.name}: {_first_error(log.read_text())}",
+                f"cannot download from {self._source.name}",
+                causes=[_first_error(log.read_text())],
                 hint=_NETWORK_HINT,
             )
 
@@ -174,7 +175,7 @@ class PrivateApt:
             progress(done / len(files))
             result = _run(["dpkg", "-x", str(file), str(root)], _UNPACK_TIMEOUT_S)
             if result.returncode != 0:
-                raise HostError(f"cannot unpack {file.name}: {_first_error(result.stderr)}")
+                raise HostError(f"cannot unpack {file.name}", causes=[_first_error(result.stderr)])
 
 
 _NETWORK_HINT = "check the network and the proxy settings of apt, or install MySQL 8.0.26 or later by hand"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import abc
 import contextlib
 import enum
+import shlex
 import signal
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -181,7 +182,7 @@ class AnySandbox(abc.ABC):
         unit = self._unit(host, target)
         pid = host.services.main_pid(unit, timeout=CALL_S)
         if pid is None:
-            raise HostError(f"{unit} of {name} is not running", hint=f"`raftctl sandbox start {self.directory} {name}`")
+            raise HostError(f"{unit} of {name} is not running", hint=self._advice("start", name))
         host.services.kill(unit, signal.SIGSTOP, timeout=CALL_S)
         host.wait_stopped(pid, timeout=CALL_S)
 
@@ -236,14 +237,17 @@ class AnySandbox(abc.ABC):
         self._require_running(host)
         return Unit(target.value)
 
+    def _advice(self, verb: str, name: str) -> str:
+        return f"run `raftctl sandbox {verb} {shlex.quote(str(self.directory))} {name}`"
+
     def _require_on(self, host: MemberHost) -> None:
         if not host.is_on():
-            raise HostError(f"{host.name} is down", hint=f"`raftctl sandbox start {self.directory} {host.name}`")
+            raise HostError(f"{host.name} is down", hint=self._advice("start", host.name))
 
     def _require_running(self, host: MemberHost) -> None:
         self._require_on(host)
         if host.is_frozen():
-            raise HostError(f"{host.name} is frozen", hint=f"`raftctl sandbox thaw {self.directory} {host.name}`")
+            raise HostError(f"{host.name} is frozen", hint=self._advice("thaw", host.name))
 
 
 def _try_on_all(step: Callable[[MemberHost], None], hosts: Sequence[MemberHost]) -> None:

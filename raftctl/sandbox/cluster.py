@@ -7,6 +7,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import shlex
 import shutil
 import sys
 import time
@@ -207,7 +208,8 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
         if existing.shape.with_engine() != shape.with_engine():
             raise UsageError(
                 f"{directory} already contains a sandbox with other hosts or settings, or other option files",
-                hint=f"omit the flags to start it as it was, or run `raftctl sandbox down {directory} --purge`",
+                hint="omit the flags to start it as it was, "
+                f"or run `raftctl sandbox down {shlex.quote(str(directory))} --purge`",
             )
         return _sandbox(directory, existing)
     layout = layouts.plan(directory, shape)

@@ -180,7 +180,7 @@ class ContainerHost:
         Raises HostError if it fails."""
         outcome = self.attempt(argv, timeout)
         if outcome.status != 0:
-            raise HostError(f"{self.name}: {argv[0]} failed: " + (outcome.last_error or f"status {outcome.status}"))
+            raise HostError(f"{self.name}: {argv[0]} failed", causes=[outcome.last_error or f"status {outcome.status}"])
         return outcome.stdout
 
     def _do(self, what: str, action: Callable[[Container], Any]) -> None:
@@ -213,4 +213,4 @@ def _translated(what: str) -> Iterator[None]:
         lines = str(getattr(error, "explanation", "") or error).strip().splitlines()
         why = lines[-1] if lines else type(error).__name__
         why = re.sub(r".*Error\(\d+, '([^']+)'\).*", r"cannot talk to Docker (\1)", why)  # the repr of an OSError
-        raise HostError(f"{what}: {why}", hint="see `docker info`, or create a sandbox with --driver local") from None
+        raise HostError(what, causes=[why], hint="see `docker info`, or create a sandbox with --driver local") from None

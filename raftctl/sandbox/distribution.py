@@ -178,7 +178,9 @@ def _fetch(cache: Path, progress: Progress) -> MySQLDistribution:
             if packages:
                 return _install(cache, source, apt, packages, progress)
             failures.append(HostError(f"apt finds none in {source.name}", hint=_BY_HAND))
-    raise HostError(f"no suitable MySQL server is on PATH, and {failures[-1]}", hint=failures[-1].hint)
+    raise HostError(
+        "no suitable MySQL server is on PATH, and none can be fetched", causes=failures, hint=failures[-1].hint
+    )
 
 
 def _choose_packages(apt: PrivateApt) -> list[Package]:
@@ -260,7 +262,7 @@ def initialize_with_mysqld(
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         why = error.strerror if isinstance(error, OSError) else f"it did not finish within {error.timeout:.0f} s"
-        raise HostError(f"mysqld cannot initialise {datadir}: {why}") from error
+        raise HostError(f"mysqld cannot initialise {datadir}", causes=[why]) from error
     if result.returncode != 0:
         raise HostError(f"mysqld cannot initialise {datadir}:{complaints(result.stderr)}", hint=distribution.advice)
     # Remove auto.cnf: otherwise all copies of this directory would have the same server_uuid.

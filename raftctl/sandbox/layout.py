@@ -7,6 +7,7 @@ from __future__ import annotations
 import hashlib
 import itertools
 import os
+import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -204,7 +205,9 @@ def load(directory: Path) -> Layout:
     try:
         return from_stored((directory / _FILE).read_bytes(), Layout, name=str(directory / _FILE))
     except FileNotFoundError:
-        raise UsageError(f"{directory} is not a sandbox", hint=f"create it: `raftctl sandbox up {directory}`") from None
+        raise UsageError(
+            f"{directory} is not a sandbox", hint=f"create it: `raftctl sandbox up {shlex.quote(str(directory))}`"
+        ) from None
     except (OSError, msgspec.DecodeError) as error:
         why = error.strerror if isinstance(error, OSError) else f"the file is damaged ({error})"
         raise UsageError(f"cannot read {directory / _FILE}: {why}") from None

@@ -200,7 +200,8 @@ def _ip(*arguments: str) -> str:
         raise HostError(f"`{' '.join(command)}` took more than {_DEADLINE_S:.0f} s") from None
     if result.returncode != 0:
         raise HostError(
-            f"`{' '.join(command)}` failed: {result.stderr.strip()}",
+            f"`{' '.join(command)}` failed",
+            causes=[result.stderr.strip()],
             hint="if network namespaces do not work here, use --network loopback",
         )
     return result.stdout

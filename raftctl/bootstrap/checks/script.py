@@ -24,6 +24,7 @@ def run_python(machine: Host, script: str, arguments: Sequence[str], kind: type[
         return from_json(result.stdout, kind)
     except msgspec.DecodeError as error:
         raise HostError(
-            f"{machine.name}: {machine.python} did not print valid JSON: {error}",
+            f"{machine.name}: {machine.python} did not print valid JSON",
+            causes=[error],
             hint="check the login scripts on that host: they must print nothing in a non-interactive shell",
         ) from None

@@ -24,7 +24,7 @@ _LIFE = dt.timedelta(days=10 * 365)
 _RENEW_BEFORE_END = dt.timedelta(days=365)
 _CLOCK_SKEW = dt.timedelta(seconds=BACKDATED_SECONDS)
 _CHAIN_MAX = 10  # every TLS handshake sends the chain
-COPY_DIRECTORY = "copy the whole directory from the machine where you last ran `raftctl bootstrap` or `raftctl rotate`"
+COPY_DIRECTORY = "copy the whole directory from the machine where you last ran `raftctl bootstrap` or `rotate`"
 
 
 class KeyPair(NamedTuple):

@@ -222,7 +222,8 @@ def _fetch(target: TargetPython, directory: Path) -> None:
         lines = done.stderr.decode(errors="replace").strip().splitlines()
         said = [line.removeprefix("ERROR: ") for line in lines if line.startswith("ERROR: ")] or lines or ["pip failed"]
         raise HostError(
-            f"cannot download the libraries for Python {_dotted(target.python)} on {target.machine}: {said[-1]}",
+            f"cannot download the libraries for Python {_dotted(target.python)} on {target.machine}",
+            causes=said[-1:],
             hint=f"run raftctl with Python {_dotted(target.python)} here, or set up a package index that pip can use",
         )
 

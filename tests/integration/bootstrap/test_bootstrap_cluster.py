@@ -26,7 +26,7 @@ from raftctl.client.api import ApiClient
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.errors import RaftctlError, RefusedError
+from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -425,9 +425,12 @@ def test_why_there_is_no_leader_is_said_in_one_line(running: Sandbox) -> None:
         return found if isinstance(found, str) and not found.startswith("the leader") else None
 
     found = wait_until(complaint, what="the third controller no longer leads")
+    with pytest.raises(NoQuorumError) as caught:
+        formation.wait_for_leader(api, cluster.members(), timeout=0)
     for service in services:
         service.unmask(Unit.CONTROLLER, timeout=10)
-    assert found.startswith("too few controllers answer (db1: connection refused; db2: connection refused)")
+    assert found.startswith("too few controllers answer")
+    assert caught.value.causes[1:] == ("db1: connection refused", "db2: connection refused")
     assert run(running).changed == ["db1: controller started", "db2: controller started"]
     for service in services:
         service.kill(Unit.WATCHDOG, signal.SIGCONT, timeout=10)

@@ -40,10 +40,18 @@ def test_failed_checks_are_listed_and_nothing_changes(inventory: Path, flags: li
     assert [line for line in lines if line.startswith("fail: db1: mysql: ")]
     assert [line for line in lines if line.startswith("fail: db2: services: the host's supervisor does not answer")]
     assert [line for line in lines if line.startswith("fail: db3: host: no SSH connection to 127.0.0.1")]
-    assert any(line.startswith("error: db1 failed the checks, so no host was set up: ") for line in lines)
+    assert lines[-3] == "error: db1 failed the checks, so no host was set up (preflight)"
+    assert [line.partition(": ")[0] for line in lines[-2:]] == ["cause", "hint"]
     assert "waiting for mysqld" not in done.stderr
     assert done.stdout == ""
     assert not (inventory.parent / "1").exists()
+
+
+def test_doctor_breaks_no_command_on_a_narrow_screen(inventory: Path) -> None:
+    findings = json.loads(raftctl(inventory, "doctor", "-o", "json").stdout)["findings"]
+    commands = [command for finding in findings for command in finding["fix"].split("`")[1::2]]
+    narrow = run_program("-i", str(inventory), "doctor", env={**os.environ, "COLUMNS": "50"}, timeout=120)
+    assert [command for command in commands if command in narrow.stdout] == commands != []
 
 
 def test_doctor_reports_the_same_failures(inventory: Path) -> None:

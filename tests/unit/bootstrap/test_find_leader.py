@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftctl.bootstrap.formation import find_leader
+from raftctl.bootstrap.formation import find_leader, wait_for_leader
+from raftctl.errors import NoQuorumError
 
 FOLLOWER = SimpleNamespace(raft=SimpleNamespace(state="follower"))
 
@@ -17,3 +18,11 @@ def test_half_of_the_controllers_are_too_few(members: int, silent: int, too_few:
     answers: Any = {f"db{number}": "refused" if number < silent else FOLLOWER for number in range(members)}
     api: Any = SimpleNamespace(fetch_all=lambda *_: answers)
     assert str(find_leader(api, answers)).startswith("too few" if too_few else "enough")
+
+
+def test_each_silent_controller_is_a_cause() -> None:
+    answers: Any = {"db1": "refused", "db2": "db2: no SSH", "db3": FOLLOWER}
+    api: Any = SimpleNamespace(fetch_all=lambda *_: answers)
+    with pytest.raises(NoQuorumError) as caught:
+        wait_for_leader(api, answers, timeout=0)
+    assert caught.value.causes[1:] == ("db1: refused", "db2: no SSH")

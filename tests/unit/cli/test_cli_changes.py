@@ -184,7 +184,7 @@ def test_switchover_that_was_given_up_is_a_failure(ready, raftctl):
     ready.everyone("GET /v1/history", (200, [old, aborted]))
     done = raftctl("switchover", "--yes")
     assert done.returncode == 1
-    assert "failed: db2 lags. After " in done.stderr
+    assert "cause: db2 lags" in done.stderr.splitlines()
     assert "the primary is db1 (not-achieved)" in done.stderr
     assert "raftctl history" in done.stderr
 

@@ -203,7 +203,8 @@ def test_no_old_log_is_used_again_once_a_survivor_may_have_the_new_one(orders, m
     assert started == set(returned(*{"db1", "db2", "db3"}.difference(stay)))
     if stay:
         what = "interrupted" if failure.endswith("Ctrl-C") else str(FAILURES[failure])
-        assert str(done.exception).startswith(f"{what}. The command did not finish on {', '.join(stay)}. There")
+        assert done.exception.causes == (what,)
+        assert done.exception.__notes__[0].startswith(f"on {', '.join(stay)}, the controller stays stopped")
         with monkeypatch.context() as patch:
             seen = alive(FIVE, "db2") | LOST | {"db3": SurvivorProbe(mysql=SEEN, mysql_answers=True)}
             patch.setattr(force_members, "probe_survivors", lambda *_: seen)

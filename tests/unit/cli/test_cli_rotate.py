@@ -46,9 +46,8 @@ def test_nothing_is_begun_without_a_member(ready, raftctl, what):
     ready.controllers["db2"].close()
     before = files(ready)
     done = raftctl("rotate", what, "--yes")
-    error, hint = done.stderr.splitlines()
+    error, cause, hint = done.stderr.splitlines()
     assert done.returncode == 1
-    assert error.startswith("error: db2 does not answer: ")
-    assert error.endswith("(not-reporting)")
+    assert (error, cause) == ("error: db2 does not answer (not-reporting)", "cause: connection refused")
     assert hint == ("hint: start it. If it is lost, run `raftctl member remove db2` and delete it from the inventory")
     assert files(ready) == before

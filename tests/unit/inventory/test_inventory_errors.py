@@ -220,7 +220,7 @@ def test_a_cluster_is_chosen_by_name_when_there_are_several() -> None:
     assert inventory.cluster("b").name == "b"
     with pytest.raises(UsageError, match="contains several clusters: a, b") as caught:
         inventory.cluster()
-    assert caught.value.hint == "choose one with -c NAME"
+    assert caught.value.hint.endswith(" -c a")
     with pytest.raises(UsageError, match="has no cluster c"):
         inventory.cluster("c")
     with pytest.raises(UsageError, match="has no host z in cluster a"):
