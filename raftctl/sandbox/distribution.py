@@ -262,7 +262,7 @@ def initialize_with_mysqld(
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         why = error.strerror if isinstance(error, OSError) else f"it did not finish within {error.timeout:.0f} s"
-        raise HostError(f"mysqld cannot initialise {datadir}", causes=[why]) from error
+        raise HostError(f"mysqld cannot initialise {datadir}", causes=[why or error]) from error
     if result.returncode != 0:
         raise HostError(f"mysqld cannot initialise {datadir}:{complaints(result.stderr)}", hint=distribution.advice)
     # Remove auto.cnf: otherwise all copies of this directory would have the same server_uuid.

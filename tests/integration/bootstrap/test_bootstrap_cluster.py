@@ -409,7 +409,7 @@ def test_settings_that_only_the_log_can_change_are_pointed_out(running: Sandbox)
     assert warning.what == "durability stays 'majority': 'all' in the inventory has no effect"
 
 
-def test_why_there_is_no_leader_is_said_in_one_line(running: Sandbox) -> None:
+def test_why_there_is_no_leader_is_said_for_each_member(running: Sandbox) -> None:
     cluster = cluster_of(running)
     api = ApiClient.from_directory(cluster.credentials)
     wait_until(lambda: not isinstance(formation.find_leader(api, cluster.members()), str), what="a leader")
