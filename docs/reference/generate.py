@@ -161,7 +161,8 @@ curl --cacert ca.crt --cert client.crt --key client.key https://192.0.2.11:8008/
 ```
 
 Only the leader carries out a change. Another controller answers 503 with `leader` and `api`, the leader's name and
-address. A refused request gets 409, with `reason` and `text`. `?dry_run=1` shows the plan of the
+address. A refused request gets 409, with `reason` and `text`. `causes` has the parts of
+that text, if the planner refused. `?dry_run=1` shows the plan of the
 requests marked *plan*.
 
 | request | who may send it | does | JSON body |

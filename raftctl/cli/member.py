@@ -409,7 +409,8 @@ class _Request:
                         return
                     if not under_way(facts.state):
                         raise RefusedError(
-                            f"`member {self._change} {self.name}` was cancelled{self._why(facts.state)}",
+                            f"`member {self._change} {self.name}` was cancelled",
+                            causes=self._why(facts.state),
                             reason="not-achieved",
                             hint="see `raftctl history` and `raftctl status`",
                         )
@@ -434,9 +435,9 @@ class _Request:
         facts = self._facts().values()
         return max(facts, key=lambda f: (f.state.incarnation, f.raft.term, f.raft.applied_index), default=None)
 
-    def _why(self, state: ClusterState) -> str:
+    def _why(self, state: ClusterState) -> list[str]:
         seen = f"{self.name} has become the primary meanwhile" if state.primary == self.name else ""
-        return f": {why}" if (why := why_given_up(self.cluster, self._index) or seen) else ""
+        return [why] if (why := why_given_up(self.cluster, self._index) or seen) else []
 
     def report(self, text: str, notes: list[str] | None = None) -> None:
         value = {"member": self.name, "change": self._change, "done": True, "text": text, "notes": notes or []}

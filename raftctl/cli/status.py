@@ -51,7 +51,7 @@ def status(
     def draw(found: list[ClusterStatus], width: int) -> RenderableType:
         from raftctl.cli import status_view
 
-        return status_view.draw(found, width, tree=tree, wide=options.wide)
+        return status_view.draw(found, width, tree=tree, wide=options.wide, live=watch)
 
     if watch and options.output is Output.TABLE:
         render.watch(lambda width: draw(ask(), width), lambda: time.sleep(interval), wide=options.wide)
@@ -59,7 +59,7 @@ def status(
         found = ask()
         if options.output is Output.TABLE:
             screen = render.console(wide=options.wide)
-            screen.print(draw(found, screen.width))
+            screen.print(draw(found, screen.width), crop=False)
         else:
             render.emit(found[0] if len(found) == 1 else found, options.output, compact=watch)
         if not watch:

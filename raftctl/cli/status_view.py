@@ -6,10 +6,10 @@ import datetime as dt
 from collections.abc import Sequence
 
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 from rich.tree import Tree
 
+from raftctl.cli.advised import has_command, with_selection, wrapped
 from raftctl.cli.render import Cell, Column, table
 from raftctl.client import wording
 from raftctl.client.wording import count
@@ -57,12 +57,15 @@ _HEALTH_STYLE = {Health.OK: "bold green", Health.DEGRADED: "bold yellow", Health
 _ABSENT = Cell("-", "dim")
 
 
-def draw(found: Sequence[ClusterStatus], width: int, *, tree: bool = False, wide: bool = False) -> RenderableType:
+def draw(
+    found: Sequence[ClusterStatus], width: int, *, tree: bool = False, wide: bool = False, live: bool = False
+) -> RenderableType:
     """Draw one cluster in full, or one line per cluster, within `width` characters.
 
-    `tree` replaces the member table with a replication tree. `wide` adds columns to the member table."""
+    `tree` replaces the member table with a replication tree. `wide` adds columns to the member table.
+    A command may be longer than `width`, except with `live`: such a display would cut off its end."""
     if len(found) == 1:
-        return _in_full(found[0], width, tree=tree, wide=wide)
+        return _in_full(found[0], width, tree=tree, wide=wide, live=live)
     time = Text(f"{_now()}; `raftctl status -c NAME` shows one cluster in full", "dim")
     return Group(table(_CLUSTERS, [_line(status) for status in found], width), Text(""), time)
 
@@ -82,18 +85,22 @@ def _now() -> str:
     return f"as of {dt.datetime.now().astimezone():%H:%M:%S %Z}"
 
 
-def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> RenderableType:
+def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live: bool) -> RenderableType:
+    def prose(text: str, style: str = "", lead: str = "") -> Text:
+        if not lead and not has_command(text):
+            return Text(text, style)
+        lines = wrapped(with_selection(text), width - len(lead))
+        return Text(lead + f"\n{' ' * len(lead)}".join(lines), style, overflow="fold" if live else "ignore")
+
     summary = Text.assemble(
         f"{status.cluster}: ", (status.health.value, _HEALTH_STYLE[status.health]), f"; {summary_text(status)}"
     )
     issues: list[RenderableType] = []
     for issue in status.issues:
         style = "red" if issue.code.critical else "yellow"
-        issues.append(Text(f"{issue.member or status.cluster}: {issue.text} ({issue.code})", style))
+        issues.append(prose(f"{issue.member or status.cluster}: {issue.text} ({issue.code})", style))
         if what := advice(issue, status):
-            step = Table.grid(padding=(0, 1, 0, 0))
-            step.add_row("  ->", what)
-            issues.append(step)
+            issues.append(prose(what, lead="  -> "))
     members = _tree(status) if tree else _table(status, width, wide=wide)
     saved = [Text(text, "dim") for text in wording.saved_transactions(status)]
     outsiders = [
@@ -103,7 +110,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
     ]
     notices = [Text(text) for text in wording.notices(status)]
     unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))
-    pending = [Text(text, "yellow") for text in unfinished]
+    pending = [prose(text, "yellow") for text in unfinished]
     below = [*issues, *notices, *outsiders, *pending, *saved]
     where = status.durability.acknowledge_from if status.durability.required_acks else None
     note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")

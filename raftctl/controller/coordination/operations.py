@@ -27,11 +27,14 @@ class OperationResult(msgspec.Struct, frozen=True):
     index: int = 0  # the index of the Raft log entry
     target: str = ""
     hook_seconds: float = 0.0  # of a plan: how long the request may wait for the hook `before_switchover`
+    causes: tuple[str, ...] = ()  # of a refusal: the parts of `text`
 
 
 def refused(refusals: list[Refusal]) -> OperationResult:
-    text = "; ".join(refusal.text for refusal in refusals)
-    return OperationResult(applied=False, reason=refusals[0].reason.value, text=text, hint=refusals[0].hint)
+    first, causes = refusals[0], tuple(refusal.text for refusal in refusals)
+    return OperationResult(
+        applied=False, reason=first.reason.value, text="; ".join(causes), hint=first.hint, causes=causes
+    )
 
 
 def rejected(rejection: Rejection) -> OperationResult:

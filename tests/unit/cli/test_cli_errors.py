@@ -86,6 +86,14 @@ def test_without_a_quorum_the_commands_name_the_members_and_the_inventory(orders
     ]
 
 
+def test_the_advice_of_status_has_whole_commands(orders, raftctl) -> None:
+    orders.serve({name: answer for name, answer in healthy().items() if name != "db3"})
+    orders.add_down("db3")
+    done = raftctl("status", "-i", str(orders.inventory), "--via", "api", columns=40)
+    found = [command for line in done.stdout.splitlines() for command in commands(line)]
+    assert ["member", "remove", "db3", "-i", str(orders.inventory)] in found
+
+
 def test_each_refusal_of_the_leader_is_a_cause(orders, raftctl) -> None:
     orders.serve(healthy())
     refusal = {"reason": "lagging", "text": "a; b", "causes": ["a", "b"], "hint": "`raftctl explain`"}
