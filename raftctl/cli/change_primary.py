@@ -20,6 +20,7 @@ from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 if TYPE_CHECKING:
     from raftctl.client.cluster import Cluster
     from raftctl.cluster.facts import MemberFacts
+    from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
     from raftctl.cluster.state import ClusterState, Member
     from raftctl.cluster.status_model import ClusterStatus
 
@@ -77,10 +78,27 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
         body = request(target=to or plan.get("target"), by=body.by)
     began, hook_seconds = time.monotonic(), float(plan.get("hook_seconds", 0))
     with shown(lines=False) as progress:
-        progress(f"{kind} of {cluster.name}")
-        index = int(cluster.post(before, f"/v1/{kind}", body, timeout + hook_seconds).get("index", 0))
         progress(f"{kind} of {cluster.name} is running")
-        after = _wait(cluster, before, index, (time.monotonic() if hook_seconds else began) + timeout)
+        after = carry_out(cluster, before, kind, body, timeout=timeout, hook_seconds=hook_seconds, to=to)
+    _report(options.output, before, after, time.monotonic() - began)
+
+
+def carry_out(
+    cluster: Cluster,
+    before: ClusterStatus,
+    kind: str,
+    body: SwitchoverRequest | FailoverRequest,
+    *,
+    timeout: float,
+    hook_seconds: float,
+    to: str | None = None,
+) -> ClusterState:
+    """Request the change, and return the state once another primary accepts writes. Raises RaftctlError.
+
+    `to`: the only member that counts as a success."""
+    began = time.monotonic()
+    index = int(cluster.post(before, f"/v1/{kind}", body, timeout + hook_seconds).get("index", 0))
+    after = _wait(cluster, before, index, (time.monotonic() if hook_seconds else began) + timeout)
     if after is None:
         raise RaftctlError(
             f"the {kind} of {cluster.name} has not finished after {timeout:g} s; it continues in the background",
@@ -94,7 +112,7 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
             reason="not-achieved",
             hint="see `raftctl history` and `raftctl status`",
         )
-    _report(options.output, before, after, seconds)
+    return after
 
 
 def _wait(cluster: Cluster, before: ClusterStatus, index: int, deadline: float) -> ClusterState | None:
