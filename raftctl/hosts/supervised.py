@@ -30,7 +30,11 @@ class SupervisorServices:
             pause(deadline, f"{unit} did not stop in time")
 
     def restart(self, unit: Unit, *, timeout: float) -> None:
-        self.stop(unit, timeout=timeout / 2)
+        try:
+            self.stop(unit, timeout=timeout / 2)
+        except KeyboardInterrupt:  # systemd's job would go on, too
+            self.restart(unit, timeout=timeout)
+            raise
         self.start(unit, timeout=timeout / 2)
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
