@@ -27,6 +27,7 @@ from raftctl.cli.logs import logs
 from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.pause import pause, resume
 from raftctl.cli.playbooks import playbooks
+from raftctl.cli.restart import restart
 from raftctl.cli.status import status
 from raftctl.cli.web import web
 from raftctl.errors import RaftctlError, UsageError
@@ -116,6 +117,7 @@ app.command("status")(status)
 app.command("web")(web)
 app.command("switchover")(switchover)
 app.command("failover")(failover)
+app.command("restart")(restart)
 app.command("force-members")(force_members)
 app.command("pause")(pause)
 app.command("resume")(resume)

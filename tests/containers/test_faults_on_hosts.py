@@ -53,6 +53,35 @@ def test_a_restart_of_mysqld_by_systemctl_acknowledges_nothing_falsely(hosts: Co
     orders.verify(writer)
 
 
+def test_a_rolling_restart_stops_at_a_bad_option_and_continues(hosts: ContainerHosts, orders: Stage) -> None:
+    old, since = primary_of(orders), orders.history()[-1].index
+    pids = {row.name: hosts.main_pid(row.name, "mysql") for row in orders.status().members}
+    first, second = (name for name in pids if name != old)
+    options = hosts.layout(second).option_file
+
+    def restart_with(line: str) -> str:
+        hosts.sh(second, f"cp -p {options} /root/options && cat >> {options}", data=f"\n[mysqld]\n{line}\n".encode())
+        try:
+            done = hosts.attempt("restart", "--yes")
+        finally:
+            hosts.sh(second, f"mv /root/options {options}")
+        assert done.returncode == 1, done
+        return done.stderr
+
+    with orders.writing() as writer:
+        assert "(invalid-options)" in restart_with("no_such_option = 1")
+        errors = restart_with("innodb_page_size = 4096")  # valid, but not for these files
+        assert f"restarted: {first}; left: {second}, {old}" in errors
+        assert "[ERROR]" in errors
+        assert hosts.main_pid(old, "mysql") == pids[old]
+        hosts.raftctl("restart", "--yes", second, old)
+        assert writer.wait_for(20, 120), orders.story()
+    assert all(hosts.main_pid(name, "mysql") not in ("0", pid) for name, pid in pids.items())
+    begun = [entry.kind for entry in orders.history() if entry.index > since and entry.kind.startswith("begin-")]
+    assert begun == ["begin-switchover"]
+    orders.verify(writer)
+
+
 def test_the_sandbox_of_the_units_lets_them_hold_mysqlds_process(hosts: ContainerHosts, orders: Stage) -> None:
     """With this handle, fencing kills mysqld without systemd."""
     primary = primary_of(orders)

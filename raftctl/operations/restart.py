@@ -1,0 +1,166 @@
+"""Restart mysqld on one member after the other, the primary last, while writes go on.
+
+A run stores nothing. To continue, the operator names the members that are left."""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from raftctl.client.api import CallError
+from raftctl.client.cluster import PATIENT_SECONDS, Cluster, requester
+from raftctl.client.waiting import CALL_SECONDS, on_all
+from raftctl.cluster.request_bodies import SwitchoverRequest
+from raftctl.cluster.status_model import ClusterStatus, Issue
+from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
+from raftctl.member_files.config import load_secrets
+from raftctl.operations import restart_plan
+from raftctl.operations.restart_host import Mysqld
+from raftctl.operations.restart_plan import CATCHING_UP, Plan
+
+STEP_SECONDS: Final = 3600.0  # a large buffer pool takes long to flush, and the backlog afterwards to apply
+_POLL_SECONDS: Final = 0.5
+_REQUEST_SECONDS: Final = 30.0
+# How long to wait for a member that catches up, and for the end of any other issue.
+_FIRST_CATCH_UP_SECONDS: Final = 30.0  # before anything has changed
+_FIRST_TROUBLE_SECONDS: Final = 3.0
+_TROUBLE_SECONDS: Final = 60.0
+
+SwitchOver = Callable[[ClusterStatus, dict[str, Any]], str]
+"""Carries out the switchover that the leader has planned, and returns the new primary. Raises RaftctlError."""
+
+
+class RollingRestart:
+    """One run: first `prepare`, then `run`. Both raise RaftctlError.
+
+    `done`: the members that have a new mysqld. `left`: the others, in order. `timeout` is for each step."""
+
+    def __init__(self, cluster: Cluster, *, timeout: float | None) -> None:
+        self._cluster = cluster
+        self._timeout = timeout or STEP_SECONDS
+        self._status_seconds = timeout and min(timeout, PATIENT_SECONDS)
+        self._servers: dict[str, Mysqld] = {}
+        self._down: tuple[str, ...] = ()
+        self.primary: str | None = None
+        self.done: list[str] = []
+        self.left: list[str] = []
+
+    def prepare(self, typed: Sequence[str], progress: Callable[[str], None]) -> tuple[ClusterStatus, Plan, str | None]:
+        """Check the cluster and the hosts, and change nothing. Return the status, the plan and the likely target."""
+        cluster = self._cluster
+        status = cluster.require_quorum(self._status_seconds)
+        names = [cluster.inventory.full_name(name, (row.name for row in status.members)) for name in typed]
+        plan = restart_plan.plan_restart(status, names)
+        if not plan.down:
+            self.left = list(plan.names)
+            status = self._wait_until_healthy(progress, _FIRST_CATCH_UP_SECONDS, _FIRST_TROUBLE_SECONDS)
+            plan = restart_plan.plan_restart(status, names)
+        self.primary, self.left, self._down = plan.primary, list(plan.names), plan.down
+        hosts = [cluster.inventory.host(name) for name in plan.names]
+        for name in plan.names[len(plan.down) :]:
+            restart_plan.require_writes_go_on(status, name)
+        target = self._plan_switchover(status).get("target") if plan.switches_over and not plan.down else None
+        progress("checking the hosts")
+        secrets = load_secrets(cluster.inventory.credentials / "secrets.json")
+
+        def check(number: int) -> None:
+            name = plan.names[number]
+            self._servers[name] = Mysqld(hosts[number])
+            self._servers[name].check(secrets, is_down=name in plan.down)
+
+        on_all(check, range(len(hosts)))
+        return status, plan, target
+
+    def run(self, switch_over: SwitchOver, progress: Callable[[str], None]) -> None:
+        """Restart the members. A running mysqld stops only as a replica of a healthy cluster."""
+        count = len(self.left)
+        while self.left:
+            name = self.left[0]
+            if name not in self._down or not restart_plan.is_down_replica(self._status(), name):
+                restart_plan.require_writes_go_on(self._settle(progress), name)
+            if name == self.primary:
+                progress(f"switching over from {name}")
+                self.primary = switch_over(*self._wait_for_a_target(progress))
+                progress(f"{self.primary} is the primary now")
+                self._settle(progress)
+            progress(f"restarting mysqld on {name} ({len(self.done) + 1} of {count})")
+            self._servers[name].restart(answers=functools.partial(self._answers, name), timeout=self._timeout)
+            self.done.append(self.left.pop(0))
+            progress(f"{name} is back, and catches up")
+        self._settle(progress)
+
+    def _status(self) -> ClusterStatus:
+        return self._cluster.status(self._status_seconds)
+
+    def _answers(self, name: str, seconds: float) -> bool:
+        try:
+            facts = self._cluster.ask(self._cluster.inventory.host(name).member, CALL_SECONDS)
+        except CallError:
+            return False
+        return restart_plan.has_restarted(facts, seconds)
+
+    def _settle(self, progress: Callable[[str], None]) -> ClusterStatus:
+        """Wait until the cluster is healthy, and the restarted members have applied what was written until then."""
+        deadline = time.monotonic() + self._timeout
+        wanted = None
+        while True:
+            status = self._wait_until_healthy(progress, deadline - time.monotonic(), _TROUBLE_SECONDS)
+            if status.primary != self.primary:
+                text = f"the primary has changed unexpectedly, from {self.primary} to {status.primary}"
+                raise RefusedError(text, reason="primary-changed", hint="see `raftctl history`")
+            wanted = restart_plan.written(status) if wanted is None else wanted
+            counts = {} if wanted is None else {name: restart_plan.backlog(status, name, wanted) for name in self.done}
+            behind = ", ".join(f"{name} has {count} transactions to apply" for name, count in counts.items() if count)
+            if not behind:
+                return status
+            if time.monotonic() >= deadline:
+                raise RefusedError(f"after {self._timeout:g} s, {behind}", reason="lagging")
+            progress(f"waiting: {behind}")
+            time.sleep(_POLL_SECONDS)
+
+    def _wait_until_healthy(self, progress: Callable[[str], None], seconds: float, trouble: float) -> ClusterStatus:
+        """Wait up to `seconds`, but only up to `trouble` seconds in a row for more than members that catch up."""
+        began = calm = time.monotonic()
+        while issues := restart_plan.obstacles(status := self._status(), self.left):
+            now = time.monotonic()
+            if all(issue.code in CATCHING_UP for issue in issues):
+                calm = now
+            if now >= min(began + min(seconds, self._timeout), calm + trouble):
+                raise _unhealthy(status, issues)
+            progress(f"waiting: {_text(issues[0])}")
+            time.sleep(_POLL_SECONDS)
+        return status
+
+    def _plan_switchover(self, status: ClusterStatus) -> dict[str, Any]:
+        """Let the leader choose the target. It knows the priorities, and who must not become the primary."""
+        body = SwitchoverRequest(by=requester())
+        return self._cluster.post(status, "/v1/switchover?dry_run=1", body, min(self._timeout, _REQUEST_SECONDS))
+
+    def _wait_for_a_target(self, progress: Callable[[str], None]) -> tuple[ClusterStatus, dict[str, Any]]:
+        """Wait until the leader would accept a switchover. Its reports may be a moment older than the status."""
+        deadline = time.monotonic() + min(self._timeout, _TROUBLE_SECONDS)
+        while True:
+            status = self._settle(progress)
+            try:
+                return status, self._plan_switchover(status)
+            except RefusedError as error:
+                if time.monotonic() >= deadline:
+                    raise
+                progress(f"waiting: {error}")
+            time.sleep(_POLL_SECONDS)
+
+
+def _text(issue: Issue) -> str:
+    return f"{issue.member}: {issue.text}" if issue.member else issue.text
+
+
+def _unhealthy(status: ClusterStatus, issues: Sequence[Issue]) -> RaftctlError:
+    hint = "`raftctl status` says what to do"
+    error: RaftctlError = RefusedError(f"{status.cluster} is not healthy", reason="not-healthy", hint=hint)
+    if not status.quorum.ok:
+        error = NoQuorumError(f"{status.cluster} has no quorum", hint=hint)
+    for issue in issues:
+        error.add_note(_text(issue))
+    return error

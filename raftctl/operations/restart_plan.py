@@ -1,0 +1,166 @@
+"""The decisions of a rolling restart: the order, what forbids it, and when the next mysqld may stop. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from raftctl.cluster.facts import MemberFacts, MySQLState
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.state import Engine, MemberRole
+from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
+from raftctl.errors import RefusedError, UsageError
+from raftctl.planner.refusal import Reason
+
+# A restart is as safe with these issues as without them. A single point of failure follows from other issues.
+HARMLESS: Final = frozenset(
+    {
+        IssueCode.PAUSED,
+        IssueCode.OUTSIDER_ACKNOWLEDGES,
+        IssueCode.CERTIFICATE_EXPIRES,
+        IssueCode.MYSQLD_CERTIFICATE,
+        IssueCode.ROWS_MISSING,
+        IssueCode.SINGLE_POINT_OF_FAILURE,
+    }
+)
+# A restart with other options cures these, so they do not count on a replica that is still to be restarted.
+CURABLE: Final = frozenset({IssueCode.VIP_NOT_READY, IssueCode.CONNECTIONS_USED_UP})
+# A member has these while it catches up, which can take long.
+CATCHING_UP: Final = frozenset(
+    {
+        IssueCode.JOINING,
+        IssueCode.REBUILDING,
+        IssueCode.REPLICA_LAGGING,
+        IssueCode.NOT_IN_SYNC_SET,
+        IssueCode.DURABILITY_LOWERED,
+    }
+)
+_NOT_ANSWERING: Final = (MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UNKNOWN)
+
+
+@dataclasses.dataclass(frozen=True)
+class Plan:
+    """`names`: the members in the order of their restarts. `down`: those of them whose mysqld does not run."""
+
+    names: tuple[str, ...]
+    primary: str | None
+    down: tuple[str, ...] = ()
+
+    @property
+    def switches_over(self) -> bool:
+        return self.primary in self.names
+
+
+def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
+    """Plan the restart of these members, or of all that have a mysqld. Raises UsageError.
+
+    A named replica that is down comes first: a run that has failed at this member can then continue."""
+    rows = {row.name: row for row in _members(status)}
+    for name in names:
+        if name not in rows:
+            hint = f"the members are {', '.join(rows)}"
+            raise UsageError(f"{name} is not a member of {status.cluster}", hint=hint)
+        if rows[name].mysql is None:
+            raise UsageError(f"{name} is a witness: it has no mysqld", hint=f"omit {name}")
+    chosen = list(dict.fromkeys(names)) or [name for name, row in rows.items() if row.mysql is not None]
+    down = tuple(name for name in chosen if names and is_down_replica(status, name))
+    chosen.sort(key=lambda name: (name == status.primary, name not in down))
+    return Plan(tuple(chosen), status.primary, down)
+
+
+def is_down_replica(status: ClusterStatus, name: str) -> bool:
+    """Whether this replica's mysqld does not run. To start it harms nothing, however the cluster is."""
+    mysql = next((row.mysql for row in status.members if row.name == name), None)
+    return status.primary not in (None, name) and mysql is not None and mysql.state == MySQLState.DOWN
+
+
+def obstacles(status: ClusterStatus, pending: Collection[str]) -> list[Issue]:
+    """Return the issues that forbid stopping a mysqld. `pending`: the members that are still to be restarted."""
+    members = {None, *(row.name for row in _members(status))}
+    curable = {(code, name) for code in CURABLE for name in pending if name != status.primary}
+    return [
+        issue
+        for issue in status.issues
+        if issue.member in members and issue.code not in HARMLESS and (issue.code, issue.member) not in curable
+    ]
+
+
+def require_writes_go_on(status: ClusterStatus, name: str) -> None:
+    """Raise RefusedError if writes would stop while the member's mysqld is down."""
+    left, needed = _copies(status, name)
+    by_hand = "If writes may stop, restart mysqld on the host yourself, with systemctl"
+    if left == 0:
+        raise RefusedError(
+            f"writes would stop during the restart of {name}: it is the only data member",
+            reason=Reason.LAST_MEMBER,
+            hint=f"add a member first, with `raftctl member add`. {by_hand}",
+        )
+    if left < needed and status.durability.policy == "strict":
+        raise RefusedError(
+            f"writes would stop during the restart of {name}: with durability_policy: strict, "
+            f"each needs {needed} of the {left + 1} data members",
+            reason=Reason.WOULD_LOSE_DURABILITY,
+            hint=f"run `raftctl config set durability_policy=available` first, and set strict afterwards. {by_hand}",
+        )
+
+
+def warning(status: ClusterStatus, plan: Plan) -> str | None:
+    """Say what the policy `available` gives up during the restarts. None if writes keep all their copies."""
+    for name in plan.names:
+        left, needed = _copies(status, name)
+        if left < needed and name not in plan.down:
+            waits = "" if status.engine == Engine.GROUP else "wait some seconds, and then "
+            copies = f"have {left} copies instead of {needed}"
+            if left == 1:
+                copies = "are only on the primary: if that is lost meanwhile, no failover follows"
+            return f"while a data member restarts, writes {waits}{copies} (durability_policy: available)"
+    return None
+
+
+def describe(status: ClusterStatus, plan: Plan, target: str | None) -> list[str]:
+    """Return the plan in words. `target`: the member that the leader would choose for a switchover now."""
+    lines = []
+    for name in plan.names:
+        if name == plan.primary:
+            best = f"the best replica, now {target}" if target else "the best replica"
+            lines.append(f"switchover from {name} to {best}: writes pause for a moment, and clients must reconnect")
+        what = f"start mysqld on {name}, which is down" if name in plan.down else f"restart mysqld on {name}"
+        lines.append(f"{what}; wait until it has caught up and the cluster is healthy")
+    return [*lines, *filter(None, [warning(status, plan)])]
+
+
+def has_restarted(facts: MemberFacts, seconds: float) -> bool:
+    """Whether the controller sees a mysqld that answers, and that has started within the last `seconds`."""
+    mysql, seen = facts.report.mysql, facts.report.observation
+    if mysql is None or seen is None or mysql.state in _NOT_ANSWERING:
+        return False
+    return seen.uptime_seconds <= seconds + 1  # MySQL subtracts two times in whole seconds
+
+
+def written(status: ClusterStatus) -> GTIDSet | None:
+    """Return the primary's transactions, None if they are unknown."""
+    mysql = next((row.mysql for row in status.members if row.name == status.primary), None)
+    return None if mysql is None or mysql.gtid_executed is None else GTIDSet.parse(mysql.gtid_executed)
+
+
+def backlog(status: ClusterStatus, name: str, wanted: GTIDSet) -> int:
+    """Count the `wanted` transactions that the member has not applied. A delayed replica only has to receive them."""
+    mysql = next((row.mysql for row in status.members if row.name == name), None)
+    if mysql is None:
+        return 0  # it was removed meanwhile
+    received = mysql.gtid_received if mysql.delay_seconds else ""
+    return (wanted - GTIDSet.parse(mysql.gtid_executed or "") - GTIDSet.parse(received or "")).count()
+
+
+def _members(status: ClusterStatus) -> list[MemberRow]:
+    """Return the rows without the hosts that are only in the inventory."""
+    outside = {issue.member for issue in status.issues if issue.code is IssueCode.NOT_A_MEMBER}
+    return [row for row in status.members if row.name not in outside]
+
+
+def _copies(status: ClusterStatus, name: str) -> tuple[int, int]:
+    """Return how many data members are left without `name`, and how many a write needs, the primary included."""
+    data = [row.name for row in _members(status) if row.role == MemberRole.DATA]
+    needed = len(data) // 2 + 1 if status.engine == Engine.GROUP else (status.durability.required_acks or 0) + 1
+    return len(data) - (name in data), needed
