@@ -52,7 +52,10 @@ class Changes:
 
     def of_primary(self) -> list[str]:
         kinds = [entry.kind for entry in self._stage.history() if entry.index > self._index]
-        return [kind for kind in kinds if re.search("^begin-(switch|fail)over|elect|fenced", kind)]
+        changes = [kind for kind in kinds if re.search("^begin-(switch|fail)over|elect|fenced", kind)]
+        if changes[:2] == ["begin-switchover", "group-elected"]:  # a group's switchover ends with this entry
+            del changes[1]
+        return changes
 
 
 def restart(stage: Stage, *arguments: str) -> subprocess.CompletedProcess[str]:
