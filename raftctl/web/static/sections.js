@@ -14,6 +14,8 @@ const COPY_ICON = "M5.5 5.5h8v8h-8zM10.5 3.5V2.5h-8v8h1";
 const pill = (text, tone) => el(`span.pill.${tone}`, text);
 const card = (id, title, ...content) => el("section.card", { id }, el("h2", title), content);
 const quiet = (...text) => el("p.quiet", text);
+/** Show what stands between two backticks as code. */
+const withCode = (text) => text.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? el("code.inline", piece) : piece));
 
 function table(titles, rows) {
   const cells = (row) => row.map((cell, at) => el("td", { "data-label": titles[at] }, el("span", cell ?? "–")));
@@ -63,7 +65,7 @@ function problems({ problems: groups, remarks, flags }) {
     el("h3", one.heading), el("ul", one.problems.map(problem)));
   return card("problems", "What to do",
     groups.length ? groups.map(group) : el("p", "Nothing. raftctl sees no problem."),
-    remarks.map((text) => el("p.quiet.remark", text)));
+    remarks.map((text) => el("p.quiet.remark", withCode(text))));
 }
 
 function activity(shown, { nowMs }, history) {
@@ -71,7 +73,7 @@ function activity(shown, { nowMs }, history) {
   const last = history.find((item) => item.change);
   return card("activity", "What raftctl is doing",
     el("p", first),
-    el("ul.notes", members.map((text) => el("li", text))),
+    el("ul.notes", members.map((text) => el("li", withCode(text)))),
     last && el("button.last", { "data-jump": "history", "data-open": last.line.index },
       `${roughly((nowMs - last.line.at_ms) / 1000)} ago: `, changeTitle(last.change), el("span.quiet", last.line.why)));
 }
@@ -145,10 +147,10 @@ function historyCard({ error, version }, items, view) {
 function losses({ members, error }) {
   const loss = (one) => el("div.loss", { "data-lost": one.member, "data-serving": one.serving, "data-promoted": one.promoted },
     el("h3", el("span", `If ${one.member} were lost `, el("span.quiet", one.role !== "data" && `(${one.role})`)), one.serving ? pill("writes continue", "good") : pill("writes stop", "bad")),
-    el("ol", one.outcome.map((text) => el("li", text))),
+    el("ol", one.outcome.map((text) => el("li", withCode(text)))),
     one.candidates.filter((other) => !other.eligible && !one.outcome.join().includes(other.text))
-      .map((other) => quiet(`${other.name} cannot take over: ${other.text}`)));
-  return card("losses", "What if a member were lost now?", members.length ? members.map(loss) : quiet(error ? `Not known: ${error}.` : "Asking the leader…"));
+      .map((other) => quiet(withCode(`${other.name} cannot take over: ${other.text}`))));
+  return card("losses", "What if a member were lost now?", members.length ? members.map(loss) : quiet(error ? withCode(`Not known: ${error}.`) : "Asking the leader…"));
 }
 
 function memberTable(members) {

@@ -97,6 +97,15 @@ def test_text_from_servers_and_users_stays_text(browser, full_of_markup):
     assert {text.split()[1] for text in browser.all(".command")} == {"logs", "resume"}
 
 
+def test_backticks_in_a_prediction_mark_code_that_is_still_text(browser, orders):
+    serve(orders, healthy(), text=f"run `raftctl force-members`, not `{MARKUP}`; a single ` stays")
+    with start_web(orders.inventory) as web:
+        open_all(browser, web)
+        assert browser.all('[data-lost="db1"] li') == [f"run raftctl force-members, not {MARKUP}; a single ` stays"]
+        assert browser.all('[data-lost="db1"] code') == ["raftctl force-members", MARKUP]
+        assert (browser.all("img, #injected, #losses [data-copy]"), browser.errors) == ([], [])
+
+
 @pytest.mark.parametrize("width", [320, 390, 768, 1024])
 def test_nothing_is_wider_than_the_screen(browser, full_of_markup, width):
     browser.screen(width, 800)
