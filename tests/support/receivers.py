@@ -33,7 +33,7 @@ class Webhook:
 
 
 @contextlib.contextmanager
-def a_webhook():
+def a_webhook(tls=None):
     hook = Webhook()
     hook.answers.set()
 
@@ -52,7 +52,9 @@ def a_webhook():
             pass
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        hook.url = f"json://127.0.0.1:{server.server_port}/{TOKEN}"
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        hook.url = f"{'jsons' if tls else 'json'}://127.0.0.1:{server.server_port}/{TOKEN}"
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
             yield hook

@@ -5,13 +5,17 @@ from __future__ import annotations
 import json
 import os
 import platform
+import shutil
 import socket
+import ssl
 import stat
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from raftctl.bootstrap.credentials.cluster_ca import issue_node
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.receivers import check_receivers, receiver_files
 from raftctl.cluster.notifications import wording
@@ -21,6 +25,7 @@ from raftctl.hosts.local import LocalHost
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.notify import load_receivers
 from raftctl.secret import Secret
+from tests.support.api_server import AUTHORITY, NOW, write_pair
 from tests.support.program import run_program
 from tests.support.receivers import TOKEN, a_mail_sink, a_webhook
 
@@ -74,6 +79,24 @@ def test_a_receiver_that_hangs_delays_no_other() -> None:
         assert next(results) == (1, None)
         slow.answers.set()
         assert list(results) == [(0, None)]
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs: apt-get install openssl")
+@pytest.mark.parametrize("kept_in", ["SSL_CERT_FILE", "SSL_CERT_DIR", None])
+def test_https_trusts_the_authorities_of_the_host(tmp_path, monkeypatch, kept_in) -> None:
+    (authorities := tmp_path / "authorities").mkdir()
+    (authorities / "ca.pem").write_bytes(Path(write_pair(tmp_path, "ca", AUTHORITY)[0]).read_bytes())
+    subprocess.run(["openssl", "rehash", authorities], check=True, timeout=60)
+    for name, path in {"SSL_CERT_FILE": authorities / "ca.pem", "SSL_CERT_DIR": authorities}.items():
+        monkeypatch.setenv(name, str(path if name == kept_in else tmp_path / "missing"))
+    for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
+        monkeypatch.delenv(name, raising=False)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*write_pair(tmp_path, "chat", issue_node(AUTHORITY, "chat", "127.0.0.1", now=NOW, uid="chat")))
+    with a_webhook(tls) as hook:
+        (error,) = sending.send_to_all([Secret(hook.url)], MESSAGE)
+    distrusted = "this machine does not trust its TLS certificate"
+    assert (error, len(hook.accepted)) == ((None, 1) if kept_in else (distrusted, 0))
 
 
 def test_bootstrap_copies_only_urls_that_apprise_understands_and_takes_them_back(tmp_path) -> None:

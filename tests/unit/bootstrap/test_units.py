@@ -47,6 +47,11 @@ def test_mysqlds_paths_cannot_add_a_setting() -> None:
         units.controller_unit(LAYOUT, "raftctl", Needs(writes=("/usr/x\nExecStartPre=/bin/evil",)))
 
 
+def test_the_controller_outlives_a_child_that_the_kernel_kills_for_its_memory() -> None:
+    service = units.controller_unit(LAYOUT, "raftctl").partition("[Service]")[2].partition("[Install]")[0]
+    assert re.findall(r"(?m)^OOMPolicy=(.*)", service) == ["continue"]
+
+
 def test_nothing_ends_mysqld_before_the_switchover_or_during_its_shutdown() -> None:
     stop = re.findall(r"(?m)^(?:ExecStop|TimeoutStopSec)=.*", units.mysqld_drop_in(LAYOUT, "raftctl"))
     assert (stop[0], stop[2]) == ("ExecStop=", "TimeoutStopSec=2h")

@@ -7,10 +7,12 @@ from typing import Any
 from unittest.mock import MagicMock, Mock
 
 import pytest
+import yaml
 from typer.testing import CliRunner, Result
 
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import exclusive
+from raftctl.bootstrap.set_up import PreflightError
 from raftctl.cli import member
 from raftctl.cli.main import app
 from raftctl.errors import RefusedError
@@ -94,10 +96,13 @@ def test_other_commands_work_while_a_new_member_copies_the_data(orders, monkeypa
     assert (done.exit_code, waited) == (0, [True]), done
 
 
-def add_a_host(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch, mysql: ServerFacts) -> Result:
+def add_a_host(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch, mysql: ServerFacts, **settings: Any) -> Result:
     """Try `member add` for a host with this server. The primary first reports 100 transactions, and later 110."""
     answers = {name: replace(one, state=replace(one.state, joining=("db3",))) for name, one in healthy().items()}
     orders.serve(answers)
+    inventory = yaml.safe_load(orders.inventory.read_text())
+    inventory["all"]["children"]["orders"]["vars"]["raftctl"].update(settings)
+    orders.inventory.write_text(yaml.safe_dump(inventory))
     later = replace(answers["db1"], report=replace(answers["db1"].report, mysql=primary_mysqld(executed=110)))
     compare = newcomer.foreign_data
 
@@ -124,6 +129,13 @@ def test_a_host_with_data_that_the_cluster_lacks_is_not_added(orders, monkeypatc
 def test_a_replica_that_is_ahead_of_the_primarys_last_report_is_added(orders, monkeypatch):
     done = add_a_host(orders, monkeypatch, a_mysql_facts(3, gtid_executed=gtids(110)))
     assert done.exit_code == 0, done
+
+
+def test_a_file_of_urls_that_cannot_be_read_stops_the_addition_before_it_begins(orders, monkeypatch):
+    notify = {"urls_file": str(orders.directory / "missing")}
+    done = add_a_host(orders, monkeypatch, a_mysql_facts(3, gtid_executed=gtids(110)), notify=notify)
+    assert isinstance(done.exception, PreflightError), done
+    assert ([finding.check for finding in done.exception.findings], orders.posts()) == (["notify"], [])
 
 
 def test_a_rebuild_is_watched_to_its_end(ready, raftctl):
