@@ -25,6 +25,7 @@ Hosts = Annotated[
     ),
 ]
 _NEXT = "`raftctl bootstrap` copies the settings to the hosts; `raftctl notify test --hosts` tries them there"
+_WHERE = "set notify.urls, notify.urls_file or hooks.on_event under `raftctl:` in the cluster's `vars:`"
 _NOT_THERE = "this host does not have it: run `raftctl bootstrap`"
 
 
@@ -59,12 +60,12 @@ def send_test(options: Options, hosts: Hosts = False) -> None:
         hosts = hosts or not wanted.urls
         results = [] if not names else _from_hosts(cluster, names, options) if hosts else _from_here(cluster, wanted)
     if not results:
-        raise UsageError(
-            f"{cluster.name} has no receiver: set notify.urls, notify.urls_file or hooks.on_event", hint=HINT
-        )
+        raise UsageError(f"{cluster.name} has no receiver", hint=f"{_WHERE}. {HINT}")
     _show(results, options.output)
     if failed := sum(result.error is not None for result in results):
         hint = "check the URLs, and that the senders can reach their receivers: docs/notifications.md"
+        if all(result.error in (None, _NOT_THERE) for result in results):
+            hint = "`raftctl bootstrap` copies the settings to the hosts"
         raise RaftctlError(f"{failed} of {len(results)} test messages were not delivered", hint=hint)
     if not hosts and options.output is Output.TABLE:
         line(_NEXT, "cyan", label="next: ")

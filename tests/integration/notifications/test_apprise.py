@@ -14,10 +14,12 @@ import sys
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
 from raftctl.bootstrap.credentials.cluster_ca import issue_node
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.receivers import check_receivers, receiver_files
+from raftctl.cli.main import app
 from raftctl.cluster.notifications import wording
 from raftctl.controller.notifications import apprise_process, sending
 from raftctl.errors import UsageError
@@ -70,6 +72,16 @@ def test_notify_test_succeeds_with_a_receiver_and_is_refused_without(tmp_path) -
         done = run_program("-i", str(an_inventory(tmp_path, hook.url)), "notify", "test", timeout=60)
     assert (done.returncode, len(hook.accepted)) == (0, 1), done
     assert run_program("-i", str(an_inventory(tmp_path)), "notify", "test", timeout=60).returncode == 2
+
+
+@pytest.mark.parametrize(
+    ("there", "hint"), [({}, "raftctl bootstrap"), ({"URL 1 (json)": "refused"}, "check the URLs")]
+)
+def test_the_hint_tells_a_host_without_the_url_from_one_that_fails(tmp_path, monkeypatch, there, hint) -> None:
+    monkeypatch.setattr("raftctl.bootstrap.receivers.try_on", lambda *_: there)
+    with a_webhook() as hook:
+        done = CliRunner().invoke(app, ["-i", str(an_inventory(tmp_path, hook.url)), "notify", "test", "--hosts"])
+    assert hint in done.exception.hint
 
 
 def test_a_receiver_that_hangs_delays_no_other() -> None:
