@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftctl.cluster.events import Event, Severity
+from raftctl.cluster.facts import STALLED_SECONDS
 from raftctl.cluster.notifications import from_status as issues
 from raftctl.cluster.notifications.from_history import events_after
 from raftctl.cluster.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
@@ -20,6 +21,7 @@ from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
 RETURN_SECONDS: Final = 60.0  # a member that answers again has this long to catch up, before it is told as it is
 STILL_SERVES_SECONDS: Final = 10.0  # so long, a primary that replicas still reach is no critical problem
+FULL_DISK_SECONDS: Final = STALLED_SECONDS + 1.0  # until then, the status counts on the member, and shows no risk
 SILENT_SECONDS_MIN: Final = 1.0  # a member that has reported since then was only slow to answer
 FLAPS_MAX: Final = 3  # a problem that has ended so often within FLAP_SECONDS must stay away for CALM_SECONDS
 FLAP_SECONDS: Final = 1800.0
@@ -82,6 +84,8 @@ class Teller:
         told = {(problem.code, problem.member): problem for problem in self.mark.problems}
         self._seen = {key: self._seen.get(key, now) for key in found}
         self._seen |= {k: now - look.silent.get(k[1], 0.0) for k in found if k[0] == IssueCode.MEMBER_UNREACHABLE}
+        full = {member for code, member in found if code == IssueCode.DISK_FULL}
+        self._seen |= {k: now for k in found if k[0] == IssueCode.REPLICA_LAGGING and k[1] in full}  # a consequence
         events = events_after(look.history, self.mark.index, look.noticed)
         self._waiting = {event.id: self._waiting.get(event.id, now) for event in events}
         is_critical = any(code in CRITICAL for code, _ in found)
@@ -122,6 +126,7 @@ class Teller:
         """Return when each new issue is due. What follows from the loss of a member is left out."""
         away = {member for code, member in self._seen if code in AWAY}
         is_short = any(code in RETURNING for code, _ in self._seen)
+        full_since = [self._seen[key] for key in keys if key[0] == IssueCode.DISK_FULL]
         due = {}
         for code, member in keys:
             is_consequence = code in RETURNING and (member in lost or (member in away and code not in AWAY))
@@ -129,6 +134,8 @@ class Teller:
                 due[code, member] = self._seen[code, member] + look.patience
             elif _only_lacks_its_controller((code, member), look):
                 due[code, member] = self._seen[code, member] + STILL_SERVES_SECONDS
+            elif full_since and code in (IssueCode.DISK_FULL, IssueCode.ACKS_SHORT):
+                due[code, member] = min(full_since) + FULL_DISK_SECONDS
             elif not is_consequence and not (code == IssueCode.SINGLE_POINT_OF_FAILURE and is_short):
                 seconds = BRIEF_SECONDS if code in URGENT else issues.TRANSIENT_SECONDS
                 due[code, member] = self._seen[code, member] + seconds

@@ -15,7 +15,7 @@ from typing import Final
 
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberFacts, Outlook
+from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, Outlook
 from raftctl.cluster.notifications import marks, wording
 from raftctl.cluster.notifications.from_status import BRIEF_SECONDS
 from raftctl.cluster.notifications.model import Message
@@ -156,6 +156,7 @@ class Notifier:
             self._node.log.applied_index,
             [news(report, state.settings.deaf_seconds) for report in reports],
             [(report.vip, report.mysql.disk_full, report.mysql.disk_stalled) for report in reports if report.mysql],
+            [int(min(report.mysql.commits_wait_seconds, STALLED_SECONDS)) for report in reports if report.mysql],
             [seconds >= self._patience for seconds in self._silent(now).values()],
         )
 

@@ -6,13 +6,14 @@ import msgspec
 import pytest
 
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import CertificateFacts, MySQLState
+from raftctl.cluster.facts import STALLED_SECONDS, CertificateFacts, MySQLState
 from raftctl.cluster.notifications import marks, wording
 from raftctl.cluster.notifications.from_history import events_after
 from raftctl.cluster.notifications.model import Bookmark, Message, Problem
 from raftctl.cluster.notifications.quorum import QuorumTeller
 from raftctl.cluster.notifications.teller import Look, Teller
 from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry, Phase
+from raftctl.cluster.status_model import Issue, IssueCode
 from tests.support import member_facts as f
 
 replace = msgspec.structs.replace
@@ -106,6 +107,18 @@ def test_a_lost_primary_is_two_messages() -> None:
     assert all(part in body for part in (failover["text"], "1.4 s", lost["advice"], story.messages[0].id))
 
 
+def with_issues(seen, *more):
+    return replace(seen, issues=(*seen.issues, *(Issue(code, member, "") for code, member in more)))
+
+
+def test_a_full_disk_is_one_message_when_the_risk_is_known_and_its_lag_is_none() -> None:
+    story, waits, lags = Story(), (IssueCode.ACKS_SHORT, "db1"), (IssueCode.REPLICA_LAGGING, "db3")
+    assert story.show(FULL, 1) + story.show(with_issues(FULL, waits), STALLED_SECONDS - 0.5) == []
+    assert story.show(with_issues(FULL, waits, lags), 100) == [["acks-short", "disk-full"]]
+    assert story.show(with_issues(HEALTHY, lags), 20) == [["-acks-short", "-disk-full"]]
+    assert story.show(with_issues(HEALTHY, lags), 20) == [["replica-lagging"]]
+
+
 def test_a_member_that_does_not_catch_up_is_told_as_it_is() -> None:
     story = Story()
     story.show(WITHOUT_DB1, 5, FAILOVER)
@@ -135,7 +148,7 @@ def test_a_problem_does_not_end_because_its_member_is_lost() -> None:
 
 def test_a_flapping_problem_goes_quiet_and_each_time_has_its_own_id() -> None:
     story = Story()
-    told = [kinds for _ in range(30) for kinds in story.show(FULL, 5) + story.show(HEALTHY, 5)]
+    told = [kinds for _ in range(30) for kinds in story.show(FULL, 7) + story.show(HEALTHY, 5)]
     assert told == [["disk-full"], ["-disk-full"]] * 3 + [["disk-full"]]
     assert story.show(HEALTHY, 400, step=5) == [["-disk-full"]]
     assert len({message.id for message in story.messages}) == 8
@@ -239,7 +252,7 @@ def test_an_election_gets_time_and_then_one_member_tells(me, expected) -> None:
 
 def test_a_server_s_text_adds_no_line_or_markup_and_leaves_room_for_the_id() -> None:
     story = Story()
-    story.show(with_db3(disk_full="/x\nTo do: \x1b[2J<!channel> " + "y" * 5000), 5)
+    story.show(with_db3(disk_full="/x\nTo do: \x1b[2J<!channel> " + "y" * 5000), 10)
     (one,) = story.messages
     many = Message(one.events * 40, one.situation)
     body = wording.body(many)
