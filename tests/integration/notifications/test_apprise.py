@@ -5,15 +5,21 @@ from __future__ import annotations
 import json
 import os
 import platform
+import shutil
 import socket
+import ssl
 import stat
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
+from raftctl.bootstrap.credentials.cluster_ca import issue_node
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.receivers import check_receivers, receiver_files
+from raftctl.cli.main import app
 from raftctl.cluster.notifications import wording
 from raftctl.controller.notifications import apprise_process, sending
 from raftctl.errors import UsageError
@@ -21,6 +27,7 @@ from raftctl.hosts.local import LocalHost
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.notify import load_receivers
 from raftctl.secret import Secret
+from tests.support.api_server import AUTHORITY, NOW, write_pair
 from tests.support.program import run_program
 from tests.support.receivers import TOKEN, a_mail_sink, a_webhook
 
@@ -67,6 +74,16 @@ def test_notify_test_succeeds_with_a_receiver_and_is_refused_without(tmp_path) -
     assert run_program("-i", str(an_inventory(tmp_path)), "notify", "test", timeout=60).returncode == 2
 
 
+@pytest.mark.parametrize(
+    ("there", "hint"), [({}, "raftctl bootstrap"), ({"URL 1 (json)": "refused"}, "check the URLs")]
+)
+def test_the_hint_tells_a_host_without_the_url_from_one_that_fails(tmp_path, monkeypatch, there, hint) -> None:
+    monkeypatch.setattr("raftctl.bootstrap.receivers.try_on", lambda *_: there)
+    with a_webhook() as hook:
+        done = CliRunner().invoke(app, ["-i", str(an_inventory(tmp_path, hook.url)), "notify", "test", "--hosts"])
+    assert hint in done.exception.hint
+
+
 def test_a_receiver_that_hangs_delays_no_other() -> None:
     with a_webhook() as slow, a_webhook() as quick:
         slow.answers.clear()
@@ -74,6 +91,24 @@ def test_a_receiver_that_hangs_delays_no_other() -> None:
         assert next(results) == (1, None)
         slow.answers.set()
         assert list(results) == [(0, None)]
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs: apt-get install openssl")
+@pytest.mark.parametrize("kept_in", ["SSL_CERT_FILE", "SSL_CERT_DIR", None])
+def test_https_trusts_the_authorities_of_the_host(tmp_path, monkeypatch, kept_in) -> None:
+    (authorities := tmp_path / "authorities").mkdir()
+    (authorities / "ca.pem").write_bytes(Path(write_pair(tmp_path, "ca", AUTHORITY)[0]).read_bytes())
+    subprocess.run(["openssl", "rehash", authorities], check=True, timeout=60)
+    for name, path in {"SSL_CERT_FILE": authorities / "ca.pem", "SSL_CERT_DIR": authorities}.items():
+        monkeypatch.setenv(name, str(path if name == kept_in else tmp_path / "missing"))
+    for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
+        monkeypatch.delenv(name, raising=False)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*write_pair(tmp_path, "chat", issue_node(AUTHORITY, "chat", "127.0.0.1", now=NOW, uid="chat")))
+    with a_webhook(tls) as hook:
+        (error,) = sending.send_to_all([Secret(hook.url)], MESSAGE)
+    distrusted = "this machine does not trust its TLS certificate"
+    assert (error, len(hook.accepted)) == ((None, 1) if kept_in else (distrusted, 0))
 
 
 def test_bootstrap_copies_only_urls_that_apprise_understands_and_takes_them_back(tmp_path) -> None:
