@@ -87,9 +87,8 @@ def pending_restarts(status: ClusterStatus) -> list[str]:
     for row in status.members:
         if row.mysql is not None and row.mysql.restart_pending:
             when = "after your next switchover" if row.name == status.primary else "when it suits you"
-            lines.append(
-                f"{row.name}: restart pending for {', '.join(row.mysql.restart_pending)}. Restart mysqld {when}"
-            )
+            settings = ", ".join(row.mysql.restart_pending)
+            lines.append(f"{row.name}: restart pending for {settings}. Run `raftctl restart {row.name}` {when}")
     return lines
 
 

@@ -158,9 +158,7 @@ def _text(issue: Issue) -> str:
 
 def _unhealthy(status: ClusterStatus, issues: Sequence[Issue]) -> RaftctlError:
     hint = "`raftctl status` says what to do"
-    error: RaftctlError = RefusedError(f"{status.cluster} is not healthy", reason="not-healthy", hint=hint)
+    causes = [_text(issue) for issue in issues]
     if not status.quorum.ok:
-        error = NoQuorumError(f"{status.cluster} has no quorum", hint=hint)
-    for issue in issues:
-        error.add_note(_text(issue))
-    return error
+        return NoQuorumError(f"{status.cluster} has no quorum", causes=causes, hint=hint)
+    return RefusedError(f"{status.cluster} is not healthy", reason="not-healthy", causes=causes, hint=hint)

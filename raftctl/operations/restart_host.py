@@ -66,11 +66,9 @@ class Mysqld:
         except HostError as cause:
             name = self._host.name
             hint = f"see `raftctl logs {name}`, and remove the cause"
-            error = RaftctlError(f"the mysqld of {name} has not come back", hint=hint)
-            error.add_note(str(cause))
             new = dict.fromkeys(line.text for line in self._logged_errors() if line not in known)
-            for text in list(new)[:_ERRORS_SHOWN]:
-                error.add_note(f"its log: {text}")
+            logged = [f"its log: {text}" for text in list(new)[:_ERRORS_SHOWN]]
+            error = RaftctlError(f"the mysqld of {name} has not come back", causes=[cause, *logged], hint=hint)
             if self._error_log and not self._host.services:
                 error.add_note(f"its error log is {self._error_log}")
             raise error from None

@@ -53,7 +53,7 @@ class Plan:
 
 
 def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
-    """Plan the restart of these members, or of all that have a mysqld. Raises UsageError.
+    """Plan the restart of these members, or of all that have a mysqld. Raises UsageError, RefusedError.
 
     A named replica that is down comes first: a run that has failed at this member can then continue."""
     rows = {row.name: row for row in _members(status)}
@@ -64,6 +64,10 @@ def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
         if rows[name].mysql is None:
             raise UsageError(f"{name} is a witness: it has no mysqld", hint=f"omit {name}")
     chosen = list(dict.fromkeys(names)) or [name for name, row in rows.items() if row.mysql is not None]
+    drained = [name for name, row in rows.items() if row.drained_until]
+    if drained and not (names and set(chosen) <= set(drained)):
+        hint = f"wait until its maintenance is done, or run `raftctl member undrain {drained[0]}`"
+        raise RefusedError(f"{drained[0]} is drained", reason=Reason.DRAINED, hint=hint)
     down = tuple(name for name in chosen if names and is_down_replica(status, name))
     chosen.sort(key=lambda name: (name == status.primary, name not in down))
     return Plan(tuple(chosen), status.primary, down)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.facts import MemberFacts, MySQLState
-from raftctl.cluster.state import Engine, MemberRole
+from raftctl.cluster.state import Drain, Engine, MemberRole
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 from raftctl.errors import RefusedError, UsageError
 from raftctl.operations import restart_plan as planning
@@ -35,6 +35,15 @@ def status(answers: dict[str, MemberFacts] | None = None, **state: Any) -> Clust
 def with_down(name: str) -> ClusterStatus:
     answers = healthy()
     return status(answers | {name: with_mysql_state(answers[name], MySQLState.DOWN)})
+
+
+@pytest.mark.parametrize("names", [(), ("db2",), ("db1",), ("db2", "db3")])
+def test_a_drain_allows_only_the_restart_of_the_drained_member(names: tuple[str, ...]) -> None:
+    drained = status(drains={"db3": Drain("backup", "ann", 0)})
+    assert plan_restart(drained, ("db3",)).names == ("db3",)
+    with pytest.raises(RefusedError) as refusal:
+        plan_restart(drained, names)
+    assert refusal.value.reason == "drained"
 
 
 def with_issue(code: IssueCode, name: str | None) -> ClusterStatus:
