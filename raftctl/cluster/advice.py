@@ -30,8 +30,9 @@ ADVICE: Final = {
     IssueCode.TWO_WRITABLE: "wait some seconds: only one can commit, and the other becomes read-only. If it does not, "
     "run SET GLOBAL super_read_only = ON there",
     IssueCode.TWO_BRANCHES: "",
-    IssueCode.ACKS_SHORT: "start the missing replicas. If they run but cannot connect to {member}, run `raftctl "
-    "failover`. To write without them, run `raftctl config set durability_policy=available`",
+    IssueCode.ACKS_SHORT: "start the missing replicas, and check the disks of the others. If they run but cannot "
+    "connect to {member}, run `raftctl failover`. To write without them, run `raftctl config set "
+    "durability_policy=available`",
     IssueCode.SEMI_SYNC_OFF: f"wait: its controller turns it on again. If it does not, {_LOGS}",
     IssueCode.MYSQLD_DOWN: f"if it does not start again by itself, {_LOGS}",
     IssueCode.MYSQLD_UNRESPONSIVE: "check the load, the memory and the disk of its host",

@@ -13,6 +13,7 @@ from raftctl.cluster.status_model import Issue, IssueCode, MemberRow, MySQLRow, 
 
 LAG_WARNING_SECONDS = 10.0
 CERTIFICATE_WARNING_DAYS = 90.0
+FULL_DISK_WAIT_SECONDS = 1.0  # commits that wait so long while a replica's disk is full will not end by themselves
 NOT_ASKED = "it was not asked"  # the error text for a controller that was not asked
 APPLIER_STOPPED = "the applier is stopped"
 
@@ -142,6 +143,21 @@ def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
             f"{state.source_acks} must). Waiting commits: {mysql.waiting_commits}"
         )
         yield Issue(IssueCode.ACKS_SHORT, state.primary, text)
+    else:
+        yield from _stuck_commits(state.primary, mysql, rows)
+
+
+def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
+    """MySQL counts a replica that hangs, or waits for disk space, as connected. Only the commits show the truth."""
+    full = [row.name for row in rows if row.name != primary and row.in_sync_set and row.mysql and row.mysql.disk_full]
+    waits = mysql.commits_wait_seconds or 0.0
+    if waits >= (FULL_DISK_WAIT_SECONDS if full else STALLED_SECONDS):
+        why = f" (no space left on {', '.join(full)})" if full else ""
+        text = (
+            f"writes wait: the connected replicas have not acknowledged them for {waits:.0f} s{why}. "
+            f"Waiting commits: {mysql.waiting_commits}"
+        )
+        yield Issue(IssueCode.ACKS_SHORT, primary, text)
 
 
 def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue]:

@@ -305,6 +305,7 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
         error=mysql.error or None,
         errant=str(mysql.errant_writes),
         disk_waits_seconds=mysql.disk_waits_seconds,
+        commits_wait_seconds=mysql.commits_wait_seconds or None,
         disk_full=mysql.disk_full,
         damage=mysql.damage,
         saved=mysql.saved,

@@ -143,6 +143,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `gtid_gap`: how many of the primary's transactions are not executed here yet.
     `receive_gap`: how many of the primary's transactions are not received here yet.
     `acknowledging_replicas`, `waiting_commits`: only on the primary. `lag_seconds`: only on a replica.
+    `commits_wait_seconds`: how long the same commits have been waiting on the primary for an acknowledgement.
     `disk_waits_seconds`: how long mysqld's disk has been full or hanging.
     `disk_full`: the directory without free space, "" if none.
     `damage`: InnoDB's message about damaged data, "" if none.
@@ -175,6 +176,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     group: GroupRow | None = None
     restart_pending: tuple[str, ...] | None = None
     delay_seconds: int | None = None
+    commits_wait_seconds: float | None = None
 
 
 class MemberRow(msgspec.Struct, frozen=True):

@@ -118,7 +118,7 @@ def test_commits_that_no_replica_acknowledges():
         with stage.writing():
             for name in set(stage.sandbox.layout.names) - {primary}:
                 stage.sandbox.freeze(name, Target.MYSQLD)
-            stuck = ("RaftctlCommitsStuck", primary)
+            stuck = ("RaftctlAcksShort", primary)
             wait_for(prometheus, lambda: stuck in prometheus.firing(), "stuck commits fire")
 
 

@@ -353,6 +353,17 @@ def test_too_few_replicas_to_acknowledge():
     assert found.at_risk.waiting_commits == 7
 
 
+@pytest.mark.parametrize(
+    ("seconds", "full", "is_short"), [(4.0, "", False), (5.0, "", True), (0.5, "/data", False), (1.0, "/data", True)]
+)
+def test_replicas_that_are_connected_but_do_not_acknowledge(seconds, full, is_short):
+    answers = healthy()
+    answers["db1"] = with_mysql(answers["db1"], replace(primary_mysqld(waiting=3), commits_wait_seconds=seconds))
+    answers["db2"] = with_mysql(answers["db2"], replace(answers["db2"].report.mysql, disk_full=full))
+    found = status(answers)
+    assert (("db1", "acks-short") in codes(found), found.health is Health.CRITICAL) == (is_short, is_short)
+
+
 def test_asynchronous_durability_counts_what_no_replica_has():
     answers = healthy(state=cluster_state(required_acks=0))
     answers["db1"] = with_mysql(answers["db1"], primary_mysqld(executed=120, required_acks=0))
