@@ -5,6 +5,7 @@ modules that need one."""
 
 from __future__ import annotations
 
+import copy
 import sys
 from importlib.util import find_spec
 from typing import Annotated, Any
@@ -144,9 +145,19 @@ def main() -> None:
     run_and_exit(_run)
 
 
+def _app_for(words: list[str]) -> App:
+    """For `check`, leave out the commands that `words` do not name. Typer takes 25 ms to build them all."""
+    if "check" not in words or {"-h", "--help"} & set(words):
+        return app
+    narrow = copy.copy(app)
+    narrow.registered_commands = [one for one in app.registered_commands if one.name in words]
+    narrow.registered_groups = [one for one in app.registered_groups if one.name in words]
+    return narrow
+
+
 def _run() -> None:
     try:
-        sys.exit(app(prog_name="raftctl", standalone_mode=False))
+        sys.exit(_app_for(sys.argv[1:])(prog_name="raftctl", standalone_mode=False))
     except CommandLineError as error:
         text = error.format_message().rstrip(".").replace("Value error, ", "")  # typer's prefix for wrong choices
         command = error.ctx.command_path if error.ctx else "raftctl"

@@ -18,7 +18,7 @@ import typer
 from typer.testing import CliRunner
 
 import raftctl as package
-from raftctl.cli.main import app
+from raftctl.cli.main import _app_for, app
 from raftctl.inventory.load import parse_inventory
 
 READING = {
@@ -249,6 +249,14 @@ def imported(code: str) -> set[str]:
         [sys.executable, "-c", f"{code}\n{listing}"], capture_output=True, text=True, timeout=60, check=True
     )
     return set(done.stdout.split())
+
+
+@pytest.mark.parametrize(
+    ("line", "built"), [("check lag", {"check"}), ("-c check member list", {"check", "member"}), ("--help check", None)]
+)
+def test_check_builds_only_the_commands_that_are_named(line, built):
+    commands = typer.main.get_command(_app_for(line.split())).commands
+    assert set(commands) == (built or set(typer.main.get_command(app).commands))
 
 
 def test_program_starts_light():
