@@ -98,7 +98,7 @@ def require_writes_go_on(status: ClusterStatus, name: str) -> None:
         raise RefusedError(
             f"writes would stop during the restart of {name}: it is the only data member",
             reason=Reason.LAST_MEMBER,
-            hint=f"add a member first, with `raftctl member add`. {by_hand}",
+            hint=f"add a member first: see `raftctl member add --help`. {by_hand}",
         )
     if left < needed and status.durability.policy == "strict":
         raise RefusedError(

@@ -165,7 +165,7 @@ def _of_status(sample: Sample) -> Iterator[Metric]:
     yield _gauge("raftctl_required_voters", "Voters that a quorum needs", quorum.required)
     yield _gauge("raftctl_reachable_voters", "Voters that are reachable", quorum.reachable)
     yield _gauge("raftctl_paused", "1 during `raftctl pause`", bool(status.paused))
-    drained = GaugeMetricFamily("raftctl_drained", "1 during `raftctl member drain`", labels=("member",))
+    drained = GaugeMetricFamily("raftctl_drained", "1 while the member is drained", labels=("member",))
     for row in status.members:
         drained.add_metric((row.name,), row.drained_until is not None)
     yield drained

@@ -189,4 +189,4 @@ def test_a_rebuild_that_a_failover_called_off_is_not_said_to_be_done(ready, raft
     ready.everyone("GET /v1/history", (200, []))
     done = raftctl("member", "rebuild", "db3", "--yes")
     assert done.returncode == 1
-    assert "`member rebuild db3` was cancelled: db3 has become the primary" in done.stderr
+    assert "`member rebuild db3` was cancelled (not-achieved)\ncause: db3 has become the primary" in done.stderr
