@@ -142,6 +142,8 @@ def test_the_primary_dies_after_log_rotation_and_a_new_event(stage: Stage) -> No
 def test_a_switchover_keeps_what_the_dba_disabled(stage: Stage) -> None:
     old = stage.healthy_primary()
     target = replicas(stage, old)[-1]
+    known = stage.sandbox.directory / target / "state" / scheduled_events.FILE
+    wait_until(lambda: '"late"' in known.read_text(), what="a list from after the purge", timeout=SECONDS)
     warnings = kinds(stage).count(Event.EVENTS_NOT_ENABLED)
     yearly, bystander = (
         "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'yearly'",
