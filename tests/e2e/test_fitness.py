@@ -142,7 +142,7 @@ def test_a_stopped_applier_is_in_the_history_and_a_pause_holds_it(stage: Stage) 
         what="the entry",
         timeout=SECONDS,
     )
-    assert (entries[0].member, "`raftctl pause`" in entries[0].why) == (replica, True)
+    assert (entries[0].member, f"`raftctl member drain {replica}`" in entries[0].why) == (replica, True)
     healthy(stage)
     run(stage, "pause")
     sql(stage, replica, "STOP REPLICA SQL_THREAD")
