@@ -42,7 +42,8 @@ def row(status, name: str):
     return next(row for row in status.members if row.name == name)
 
 
-def gets_reads(stage: Stage, name: str) -> bool:
+def gets_reads(stage: Stage, name: str) -> bool | None:
+    """Return None if the two routes for proxies disagree."""
     api, context = stage.cluster.inventory.members()[name].api, ssl._create_unverified_context()
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
     with opener.open(f"https://{api}/role", timeout=10) as answer:
@@ -51,8 +52,8 @@ def gets_reads(stage: Stage, name: str) -> bool:
         opener.open(f"https://{api}/replica", timeout=10).close()
     except urllib.error.HTTPError as error:
         error.close()
-        return says_yes
-    return True
+        return None if says_yes else False
+    return says_yes or None
 
 
 def run(stage: Stage, name: str, statement: str):
