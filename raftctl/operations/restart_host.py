@@ -51,7 +51,8 @@ class Mysqld:
             )
         if error := self._option_error(secrets):
             raise RefusedError(
-                f"the mysqld of {name} would not start again with its option files: {error}",
+                f"the mysqld of {name} would not start again with its option files",
+                causes=[error],
                 reason="invalid-options",
                 hint=f"correct them on {name}; `mysqld --validate-config` checks them",
             )
