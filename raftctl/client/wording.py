@@ -66,7 +66,7 @@ def drain_text(row: MemberRow) -> str:
 
 
 def drains(status: ClusterStatus) -> list[str]:
-    """Return a line for each drained member. That is no issue: a nightly backup must not alarm anybody."""
+    """Return a line for each drained member. A drain is planned, so it is no issue."""
     return [drain_text(row) for row in status.members if row.drained_until]
 
 
