@@ -63,7 +63,8 @@ def writes_completed(device: int) -> int | None:
 class DiskWatch:
     """Checks the disks of mysqld's directories. Use it in one thread only.
 
-    `full` is the directory that had no space at the last test write."""
+    `full` is the directory that had no space at the last test write. Only `check` changes it, so it always belongs to
+    the seconds that `check` has returned."""
 
     write: Callable[..., None] = write_block
     completed: Callable[[int], int | None] = writes_completed
@@ -78,6 +79,7 @@ class DiskWatch:
         self._completed_before: dict[int, int | None] = {}  # each device's write counter at the last test write
         self._checked = self._began = self.clock() - PROBE_INTERVAL_SECONDS
         self._waited = 0.0
+        self._found_full: Path | None = None  # set by the thread of the test write
         self.full: Path | None = None
 
     def check(self, directories: Iterable[Path], *, executed: object = None) -> float:
@@ -87,6 +89,9 @@ class DiskWatch:
         now, since = self.clock(), self._checked
         self._checked = now
         finished_before, self._finished_before = self._finished_before, self._finished
+        was_full, self.full = self.full, self._found_full
+        if was_full and not self.full:
+            self._waited = 0.0
         if self._writing is None or not self._writing.is_alive():
             self._count = None
             self._waited = self._waited + min(now - since, GAP_SECONDS_MAX) if self.full else 0.0
@@ -119,4 +124,4 @@ class DiskWatch:
                 full = directory if error.errno in _FULL else full
                 logger.info("cannot write to %s: %s", directory, error)
             self._finished += 1
-        self.full = full
+        self._found_full = full

@@ -38,6 +38,9 @@ class Disk:
         self.now += after
         return self.watch.check([Path("/")], executed=executed)
 
+    def await_full(self) -> None:
+        wait_until(lambda: (self.check(after=0.0), self.watch.full)[1] == Path("/"), what="a probe has found no space")
+
     def begin(self) -> None:
         """Start a write that does not return."""
         self.check()
@@ -113,7 +116,7 @@ def test_a_full_disk_counts_as_stalled_until_it_has_space(disk: Disk) -> None:
     disk.free = 0
     disk.may_return.set()
     disk.check()
-    wait_until(lambda: disk.watch.full == Path("/"), what="the first probe has found no space")
+    disk.await_full()
     waited = [disk.check(after=1.0) for _ in range(5)]
     assert waited == sorted(waited)
     assert waited[-1] >= 4.0
@@ -124,6 +127,23 @@ def test_a_full_disk_counts_as_stalled_until_it_has_space(disk: Disk) -> None:
 
     wait_until(has_space, what="a later probe finds space")
     assert disk.watch.full is None
+
+
+def test_a_disk_that_gets_space_does_not_seem_stalled_for_a_moment(disk: Disk) -> None:
+    """The test write may end between `check` and the look at `full`. Seconds without `full` mean a stall."""
+    disk.free = 0
+    disk.may_return.set()
+    disk.check()
+    disk.await_full()
+    disk.free = 1 << 30
+    seen = []
+    for _ in range(3):
+        others = set(threading.enumerate())
+        waited = disk.check(after=1.0)
+        for probe in set(threading.enumerate()) - others:
+            probe.join(30)
+        seen.append((waited > 0, disk.watch.full is not None))
+    assert (set(seen), seen[-1]) == ({(True, True), (False, False)}, (False, False))
 
 
 def test_free_space_without_a_device_is_ignored(disk: Disk) -> None:
