@@ -73,8 +73,7 @@ def test_the_primary_is_lost_with_the_leader_and_then_the_quorum(stage, receiver
         failover, message = told(chat, "failover", after.primary, since=began)
         assert writer.wait_for(20, 60)
     assert chat.accepted[0] is message
-    others = [e for e in message["events"][1:] if e["kind"] != "switchover"]  # that of the set-up may go along
-    assert [(e["kind"], e["member"]) for e in others] == [("member-unreachable", old)]
+    assert [(e["kind"], e["member"]) for e in message["events"][1:]] == [("member-unreachable", old)]
     assert (failover["previous_primary"], failover["accepts_writes"], failover["failures_tolerated"]) == (old, True, 0)
     assert 0 < failover["writes_stopped_seconds"] < message["arrived"] - began
     wait_until(lambda: any(message["id"] in text for text in mail.texts()), what="the mail")

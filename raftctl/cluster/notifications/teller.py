@@ -11,6 +11,7 @@ from typing import Final
 
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import STALLED_SECONDS
+from raftctl.cluster.maintenance import utc
 from raftctl.cluster.notifications import from_status as issues
 from raftctl.cluster.notifications.from_history import events_after
 from raftctl.cluster.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
@@ -27,6 +28,7 @@ FLAPS_MAX: Final = 3  # a problem that has ended so often within FLAP_SECONDS mu
 FLAP_SECONDS: Final = 1800.0
 CALM_SECONDS: Final = 300.0
 REMINDER_MS: Final = 7 * 86_400_000
+ALONG_MS: Final = 120_000  # an event below a receiver's level belongs to no incident after this time
 _AGAIN_SECONDS: Final = 0.25
 
 
@@ -86,7 +88,7 @@ class Teller:
         self._seen |= {k: now - look.silent.get(k[1], 0.0) for k in found if k[0] == IssueCode.MEMBER_UNREACHABLE}
         full = {member for code, member in found if code == IssueCode.DISK_FULL}
         self._seen |= {k: now for k in found if k[0] == IssueCode.REPLICA_LAGGING and k[1] in full}  # a consequence
-        events = events_after(look.history, self.mark.index, look.noticed)
+        events = self._untold(look)
         self._waiting = {event.id: self._waiting.get(event.id, now) for event in events}
         is_critical = any(code in CRITICAL for code, _ in found)
         is_failover = any(event.kind == FAILOVER for event in events)
@@ -121,6 +123,16 @@ class Teller:
         )
         self.due_at = now + _AGAIN_SECONDS
         return message
+
+    def _untold(self, look: Look) -> list[Occurrence]:
+        """Return the new events of the history.
+
+        No mark is stored for what is below the level, so the next leader finds that again. It must not go along with
+        a later incident: neither an old event, nor a switchover after which the primary has changed again."""
+        events = events_after(look.history, self.mark.index, look.noticed)
+        overtaken = [event for event in events if event.kind in (FAILOVER, SWITCHOVER)][:-1]
+        oldest, level = utc(look.at_ms - ALONG_MS), RANK[self._level]
+        return [e for e in events if RANK[e.severity] >= level or (e.at >= oldest and e not in overtaken)]
 
     def _begins(self, keys: list[Key], lost: set[str], look: Look) -> dict[Key, float]:
         """Return when each new issue is due. What follows from the loss or the drain of a member is left out."""

@@ -177,6 +177,22 @@ def test_the_level_chooses_the_messages(level, expected) -> None:
     assert story.show(DB1_IS_BACK, 10, SWITCHOVER) + story.show(FULL, 10, SWITCHOVER) == [[kind] for kind in expected]
 
 
+@pytest.mark.parametrize(("level", "expected"), [("warning", []), ("info", ["switchover"])])
+def test_a_new_leader_tells_an_earlier_switchover_only_to_who_wants_switchovers(level, expected) -> None:
+    failover = tuple(replace(one, index=one.index + 10, at_ms=one.at_ms + 1000) for one in FAILOVER)
+    (told,) = Story(level=Severity(level)).show(WITHOUT_DB1, 10, (*SWITCHOVER, *failover))
+    assert told == ["failover", "member-unreachable", *expected]
+
+
+@pytest.mark.parametrize(("age", "expected"), [(5, ["fenced", "switchover"]), (3600, [])])
+def test_what_is_below_the_level_goes_along_only_while_it_is_new(age, expected) -> None:
+    history = (*SWITCHOVER, entry(16, Event.FENCED, member="db1"))
+    story = Story(level=Severity.CRITICAL)
+    story.now = age
+    (told,) = story.show(DB1_IS_BACK, 1, (*history, entry(17, Event.FORCE_MEMBERS, age * 1000, member="db2")))
+    assert told == ["force-members", *expected]
+
+
 def test_a_failover_that_is_stuck_is_told_before_it_ends() -> None:
     stuck = status(f.cut_off(f.with_state(f.healthy(), primary="", phase=Phase.FAILOVER), "db1"), "db1")
     story = Story()
