@@ -144,11 +144,12 @@ def test_a_stopped_applier_is_in_the_history_and_a_pause_holds_it(stage: Stage) 
     )
     assert (entries[0].member, f"`raftctl member drain {replica}`" in entries[0].why) == (replica, True)
     healthy(stage)
-    run(stage, "pause")
-    sql(stage, replica, "STOP REPLICA SQL_THREAD")
-    stage.wait(lambda s: any("`raftctl resume`" in (row.note or "") for row in s.members), "it is held", SECONDS)
-    run(stage, "resume")
-    healthy(stage)
+    for stop in ("STOP REPLICA SQL_THREAD", "STOP REPLICA"):
+        run(stage, "pause")
+        sql(stage, replica, stop)
+        stage.wait(lambda s: any("`raftctl resume`" in (row.note or "") for row in s.members), "it is held", SECONDS)
+        run(stage, "resume")
+        healthy(stage)
 
 
 def test_a_delay_and_a_second_channel_do_not_break_a_failover(stage: Stage) -> None:

@@ -79,13 +79,17 @@ def _can_apply(channel: Channel | None, context: LocalContext) -> bool:
     return channel.applier_error_code == 0 or (context.retry_applier and channel.applier_error_code not in DIVERGED)
 
 
-def _is_left_alone(state: ClusterState, me: str, channel: Channel | None) -> bool:
-    """Whether somebody has stopped the applier of a drained member.
+def _was_stopped(channel: Channel | None) -> bool:
+    """Whether somebody has stopped the applier.
 
     A mysqld that has not heard from its source has just started, and nobody has stopped anything there."""
-    if me not in state.drains or channel is None or channel.applier_running or channel.applier_error_code:
+    if channel is None or channel.applier_running or channel.applier_error_code:
         return False
     return channel.receiver is not ReceiverState.OFF or channel.heard_seconds is not None
+
+
+def _is_left_alone(state: ClusterState, me: str, channel: Channel | None) -> bool:
+    return me in state.drains and _was_stopped(channel)
 
 
 def _may_stay_behind(state: ClusterState, me: str, channel: Channel | None) -> bool:
@@ -356,10 +360,8 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         if me in state.locked:
             return LocalPlan(note=f"waits to be admitted by {state.primary}")
         actions.append(StartReceiver())
-    # After a restart of mysqld, the receiver is stopped too. So a pause holds only what somebody has stopped.
-    is_held = state.paused is not None and channel.receiver is not ReceiverState.OFF and not channel.applier_error_code
-    if is_held and not channel.applier_running and not actions:
-        return LocalPlan(note="its applier was stopped, and stays so until `raftctl resume`")
+    if state.paused is not None and _was_stopped(channel) and StopReceiver() not in actions:
+        return LocalPlan(tuple(actions), note="its applier was stopped, and stays so until `raftctl resume`")
     note = channel.receiver_error or channel.applier_error
     is_data = state.members[me].role is MemberRole.DATA and me not in state.retiring
     if _is_left_alone(state, me, channel):

@@ -146,5 +146,7 @@ def test_a_lagging_replica_changes_its_password_without_waiting() -> None:
 def test_a_pause_holds_a_stopped_applier_but_not_a_restarted_server() -> None:
     paused = a_state(paused=Pause(reason="backup", by="ann", at_ms=0))
     assert actions(paused, a_replica(channel=a_channel(applier_running=False))) == ()
+    both_stopped = a_replica(channel=a_channel(applier_running=False, receiver="OFF", heard_seconds=0.1))
+    assert actions(paused, both_stopped) == (do.StartReceiver(),)
     restarted = a_replica(channel=a_channel(applier_running=False, receiver="OFF"))
     assert actions(paused, restarted) == (do.StartReceiver(), do.StartApplier())
