@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 import sys
 import time
@@ -20,6 +21,7 @@ from raftctl.client.selection import Via
 from raftctl.errors import RaftctlError, UsageError
 
 if TYPE_CHECKING:
+    from raftctl.client.cluster import Cluster
     from raftctl.cluster.status_model import ClusterStatus
     from raftctl.operations.restart import RollingRestart
 
@@ -38,24 +40,35 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
 
     Example: raftctl restart --dry-run
     """
-    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.bootstrap.credentials.files import exclusive
+    from raftctl.client.cluster import open_cluster
     from raftctl.client.lookup import require_operator
-    from raftctl.cluster.request_bodies import SwitchoverRequest
-    from raftctl.operations.restart import RollingRestart
-    from raftctl.operations.restart_plan import describe, warning
 
     if not all(name.strip() for name in names or ()):
         raise UsageError("a name is empty", hint="give the names of members, or none to restart all")
     cluster = open_cluster(options)
     require_operator(cluster.inventory)
+    # Two runs would both see a healthy cluster, and stop two members at once.
+    with contextlib.nullcontext() if dry_run else exclusive(cluster.inventory.credentials):
+        _restart(cluster, names or (), options, dry_run=dry_run, yes=yes)
+
+
+def _restart(cluster: Cluster, names: Sequence[str], options: Options, *, dry_run: bool, yes: bool) -> None:
+    from raftctl.client.cluster import requester
+    from raftctl.cluster.request_bodies import SwitchoverRequest
+    from raftctl.operations.restart import RollingRestart
+    from raftctl.operations.restart_plan import describe, warning
+
     rolling = RollingRestart(cluster, timeout=options.timeout)
     with shown(lines=False) as progress:
-        status, plan, target = rolling.prepare(names or (), progress)
+        status, plan, target = rolling.prepare(names, progress)
     question = f"Restart mysqld on {', '.join(plan.names)}?"
-    if not approved(question, describe(status, plan, target), options.output, dry_run=dry_run, yes=yes):
+    lines = [*describe(status, plan, target), *rolling.warnings]
+    if not approved(question, lines, options.output, dry_run=dry_run, yes=yes):
         return
-    if yes and (text := warning(status, plan)):  # --yes shows no plan
-        line(text, "yellow", label="warning: ", file=sys.stderr)
+    if yes:  # it shows no plan
+        for caution in filter(None, [warning(status, plan), *rolling.warnings]):
+            line(caution, "yellow", label="warning: ", file=sys.stderr)
 
     def switch_over(before: ClusterStatus, planned: dict[str, Any]) -> str:
         body = SwitchoverRequest(target=planned.get("target"), by=requester())

@@ -35,7 +35,8 @@ SwitchOver = Callable[[ClusterStatus, dict[str, Any]], str]
 class RollingRestart:
     """One run: first `prepare`, then `run`. Both raise RaftctlError.
 
-    `done`: the members that have a new mysqld. `left`: the others, in order. `timeout` is for each step."""
+    `done`: the members that have a new mysqld. `left`: the others, in order. `timeout` is for each step.
+    `warnings`: what `prepare` has found on the hosts."""
 
     def __init__(self, cluster: Cluster, *, timeout: float | None) -> None:
         self._cluster = cluster
@@ -43,6 +44,8 @@ class RollingRestart:
         self._status_seconds = timeout and min(timeout, PATIENT_SECONDS)
         self._servers: dict[str, Mysqld] = {}
         self._down: tuple[str, ...] = ()
+        self._drained: list[str] = []  # when the plan was made
+        self.warnings: list[str] = []
         self.primary: str | None = None
         self.done: list[str] = []
         self.left: list[str] = []
@@ -58,19 +61,22 @@ class RollingRestart:
             status = self._wait_until_healthy(progress, _FIRST_CATCH_UP_SECONDS, _FIRST_TROUBLE_SECONDS)
             plan = restart_plan.plan_restart(status, names)
         self.primary, self.left, self._down = plan.primary, list(plan.names), plan.down
+        self._drained = restart_plan.drained(status)
         hosts = [cluster.inventory.host(name) for name in plan.names]
         for name in plan.names[len(plan.down) :]:
             restart_plan.require_writes_go_on(status, name)
         target = self._plan_switchover(status).get("target") if plan.switches_over and not plan.down else None
         progress("checking the hosts")
         secrets = load_secrets(cluster.inventory.credentials / "secrets.json")
+        warnings: dict[str, str | None] = {}
 
         def check(number: int) -> None:
             name = plan.names[number]
             self._servers[name] = Mysqld(hosts[number])
-            self._servers[name].check(secrets, is_down=name in plan.down)
+            warnings[name] = self._servers[name].check(secrets, is_down=name in plan.down)
 
         on_all(check, range(len(hosts)))
+        self.warnings = [text for name in plan.names if (text := warnings[name])]
         return status, plan, target
 
     def run(self, switch_over: SwitchOver, progress: Callable[[str], None]) -> None:
@@ -78,8 +84,12 @@ class RollingRestart:
         count = len(self.left)
         while self.left:
             name = self.left[0]
-            if name not in self._down or not restart_plan.is_down_replica(self._status(), name):
+            if name not in self._down:
                 restart_plan.require_writes_go_on(self._settle(progress), name)
+            elif not restart_plan.is_down_replica(self._status(), name):
+                self._settle(progress)  # it has started meanwhile, and so has read its option files
+                self.done.append(self.left.pop(0))
+                continue
             if name == self.primary:
                 progress(f"switching over from {name}")
                 self.primary = switch_over(*self._wait_for_a_target(progress))
@@ -110,6 +120,8 @@ class RollingRestart:
             if status.primary != self.primary:
                 text = f"the primary has changed unexpectedly, from {self.primary} to {status.primary}"
                 raise RefusedError(text, reason="primary-changed", hint="see `raftctl history`")
+            if self.left:
+                restart_plan.require_no_drain(status, but=self._drained)
             wanted = restart_plan.written(status) if wanted is None else wanted
             counts = {} if wanted is None else {name: restart_plan.backlog(status, name, wanted) for name in self.done}
             behind = ", ".join(f"{name} has {count} transactions to apply" for name, count in counts.items() if count)
@@ -144,11 +156,14 @@ class RollingRestart:
         while True:
             status = self._settle(progress)
             try:
-                return status, self._plan_switchover(status)
+                planned = self._plan_switchover(status)
             except RefusedError as error:
                 if time.monotonic() >= deadline:
                     raise
                 progress(f"waiting: {error}")
+            else:
+                restart_plan.require_no_upgrade(status, planned.get("target", ""))
+                return status, planned
             time.sleep(_POLL_SECONDS)
 
 

@@ -8,10 +8,10 @@ import contextlib
 import datetime as dt
 import posixpath
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
-from raftctl.bootstrap.checks.startup import startup_error
+from raftctl.bootstrap.checks.startup import read_startup, startup_error
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.logs import LogLine, parse_file, read_logs
@@ -38,24 +38,35 @@ class Mysqld:
         self._services = services_of(self._host)
         self._error_log: str | None = None
 
-    def check(self, secrets: Secrets, *, is_down: bool) -> None:
-        """Make sure that a restart would reach the running mysqld, and that it would accept its option files."""
+    def check(self, secrets: Secrets, *, is_down: bool) -> str | None:
+        """Make sure that a restart would reach the running mysqld, and that it would accept its option files.
+
+        Return a warning for the operator, if there is one."""
         name, pid = self._host.name, self._pid()
         if is_down:
-            return
+            return None
         if pid is None:
             raise RefusedError(
                 f"the mysqld of {name} runs outside its service, so a restart of the service would not end it",
                 reason="outside-service",
                 hint="while it is a replica, shut it down and start it with systemctl",
             )
-        if error := self._option_error(secrets):
+        try:
+            variables, machine = self._variables(secrets), reach(self._host)
+            error = startup_error(machine, self._host.mysql_socket, variables)
+            is_replaced = not error and read_startup(machine, self._host.mysql_socket, variables).is_replaced
+        except (HostError, MySQLError) as cause:  # a server that refuses logins may need the restart most
+            return f"the option files of {name} cannot be checked: {cause}"
+        if error:
             raise RefusedError(
                 f"the mysqld of {name} would not start again with its option files",
                 causes=[error],
                 reason="invalid-options",
                 hint=f"correct them on {name}; `mysqld --validate-config` checks them",
             )
+        if is_replaced:
+            return f"mysqld's program on {name} has changed since its start, so the restart may upgrade the server"
+        return None
 
     def restart(self, *, answers: Callable[[float], bool], timeout: float) -> None:
         """Restart mysqld and wait for the new process.
@@ -97,15 +108,12 @@ class Mysqld:
     def _pid(self) -> int | None:
         return self._services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS)
 
-    def _option_error(self, secrets: Secrets) -> str | None:
-        try:
-            with log_in(own_endpoint(self._host, secrets)) as conn:
-                variables = by_hand.read_state(conn).variables
-            if variables["log_error"] != "stderr":
-                self._error_log = posixpath.normpath(posixpath.join(variables["datadir"], variables["log_error"]))
-            return startup_error(reach(self._host), self._host.mysql_socket, variables)
-        except (HostError, MySQLError):
-            return None  # a server that refuses logins may need the restart most, and that shows a bad option, too
+    def _variables(self, secrets: Secrets) -> Mapping[str, str]:
+        with log_in(own_endpoint(self._host, secrets)) as conn:
+            variables = by_hand.read_state(conn).variables
+        if variables["log_error"] != "stderr":
+            self._error_log = posixpath.normpath(posixpath.join(variables["datadir"], variables["log_error"]))
+        return variables
 
     def _logged_errors(self) -> list[LogLine]:
         """Return mysqld's latest errors, from the journal and from its error log, as far as they can be read."""

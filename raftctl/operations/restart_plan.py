@@ -11,6 +11,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
 from raftctl.errors import RefusedError, UsageError
+from raftctl.mysql.version import ServerVersion
 from raftctl.planner.refusal import Reason
 
 # A restart is as safe with these issues as without them. A single point of failure follows from other issues.
@@ -64,13 +65,35 @@ def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
         if rows[name].mysql is None:
             raise UsageError(f"{name} is a witness: it has no mysqld", hint=f"omit {name}")
     chosen = list(dict.fromkeys(names)) or [name for name, row in rows.items() if row.mysql is not None]
-    drained = [name for name, row in rows.items() if row.drained_until]
-    if drained and not (names and set(chosen) <= set(drained)):
-        hint = f"wait until its maintenance is done, or run `raftctl member undrain {drained[0]}`"
-        raise RefusedError(f"{drained[0]} is drained", reason=Reason.DRAINED, hint=hint)
     down = tuple(name for name in chosen if names and is_down_replica(status, name))
+    if not (names and set(chosen) <= {*drained(status), *down}):
+        require_no_drain(status)
     chosen.sort(key=lambda name: (name == status.primary, name not in down))
     return Plan(tuple(chosen), status.primary, down)
+
+
+def drained(status: ClusterStatus) -> list[str]:
+    return [row.name for row in _members(status) if row.drained_until]
+
+
+def require_no_drain(status: ClusterStatus, but: Collection[str] = ()) -> None:
+    """Raise RefusedError if a member is drained: a restart or a switchover would disturb the work on it."""
+    if name := next((name for name in drained(status) if name not in but), None):
+        hint = f"wait until its maintenance is done, or run `raftctl member undrain {name}`"
+        raise RefusedError(f"{name} is drained", reason=Reason.DRAINED, hint=hint)
+
+
+def require_no_upgrade(status: ClusterStatus, target: str) -> None:
+    """Raise RefusedError if `target` has a later series of MySQL than another member. There would be no way back."""
+    versions = {row.name: row.mysql.version for row in _members(status) if row.mysql and row.mysql.version}
+    series = {name: ServerVersion.parse(version)[:2] for name, version in versions.items()}
+    if older := [name for name in series if series[name] < series.get(target, ())]:
+        raise RefusedError(
+            f"{target} has MySQL {versions[target]}, and a replica cannot be older than its source",
+            causes=[f"{name} has MySQL {versions[name]}" for name in older],
+            reason="older-replica",
+            hint=f"if these members are upgraded next, run `raftctl switchover --to {target}`",
+        )
 
 
 def is_down_replica(status: ClusterStatus, name: str) -> bool:

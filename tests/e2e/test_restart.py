@@ -14,7 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.bootstrap.credentials.files import new_key
 from raftctl.hosts.services import Unit
+from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.program import run_program, start_program
@@ -86,6 +88,7 @@ def test_all_members_restart_with_one_switchover(stage: Stage) -> None:
         after = stage.status()
         assert writer.wait_for(20, 60)
     told = json.loads(done.stdout)
+    assert "warning:" not in done.stderr
     assert told["restarted"] == [*changes.replicas, changes.primary]
     assert (told["before"], told["primary"], after.health) == (changes.primary, after.primary, "ok")
     assert changes.restarted() == {*changes.replicas, changes.primary}
@@ -114,6 +117,19 @@ def test_an_unknown_option_is_found_before_anything_restarts(stage: Stage) -> No
     assert done.returncode == 1
     assert "no_such_option" in done.stderr
     assert (changes.restarted(), changes.of_primary()) == (set(), [])
+
+
+def test_the_plan_says_if_option_files_cannot_be_checked(stage: Stage) -> None:
+    before = json.loads(stage.raftctl("restart", "--dry-run", "-o", "json").stdout)["plan"]
+    path = stage.cluster.inventory.credentials / "secrets.json"
+    right = path.read_bytes()
+    try:
+        path.write_bytes(dump_secrets(Secrets(cluster_id=load_secrets(path).cluster_id, mysql_key=new_key())))
+        after = json.loads(stage.raftctl("restart", "--dry-run", "-o", "json").stdout)["plan"]
+    finally:
+        path.write_bytes(right)
+    added = [re.search(r"db\d", line)[0] for line in after[len(before) :]]
+    assert sorted(added) == list(stage.sandbox.layout.names)
 
 
 def test_a_mysqld_that_does_not_come_back_stops_the_run(stage: Stage) -> None:

@@ -46,6 +46,12 @@ def test_a_drain_allows_only_the_restart_of_the_drained_member(names: tuple[str,
     assert refusal.value.reason == "drained"
 
 
+def test_a_replica_that_is_down_starts_although_another_is_drained() -> None:
+    answers = healthy(state=cluster_state(drains={"db3": Drain("backup", "ann", 0)}))
+    now = status(answers | {"db2": with_mysql_state(answers["db2"], MySQLState.DOWN)})
+    assert plan_restart(now, ["db2"]) == Plan(("db2",), "db1", down=("db2",))
+
+
 def with_issue(code: IssueCode, name: str | None) -> ClusterStatus:
     return replace(status(), issues=(Issue(code, name, ""),))
 

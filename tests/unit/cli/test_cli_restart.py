@@ -16,6 +16,7 @@ from raftctl.cli.main import app
 from raftctl.cli.options import Options
 from raftctl.client.cluster import Cluster
 from raftctl.client.selection import Via
+from raftctl.cluster.state import Drain
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.operations import restart as operation
@@ -31,6 +32,9 @@ class Model:
         self.steps: list[str] = []
         self.times: list[float] = []
         self.after: dict[str, Callable[[], object]] = {}
+        self.drains: dict[str, Drain] = {}
+        self.mysqlds: dict[str, dict[str, Any]] = {}  # what differs from a healthy member's row
+        self.warnings: dict[str, str] = {}
         self._inventory = inventory
         self._issues: dict[Issue, float] = {}
 
@@ -38,9 +42,11 @@ class Model:
         self._issues[Issue(code, member, code.value)] = self.now + seconds
 
     def status(self) -> ClusterStatus:
-        state = cluster_state(primary=self.primary)
+        state = cluster_state(primary=self.primary, drains=self.drains)
         found = status_of(members=state.members, answers=healthy(state=state))
-        return replace(found, issues=tuple(issue for issue, end in self._issues.items() if self.now < end))
+        rows = tuple(replace(row, mysql=replace(row.mysql, **self.mysqlds.get(row.name, {}))) for row in found.members)
+        issues = tuple(issue for issue, end in self._issues.items() if self.now < end)
+        return replace(found, members=rows, issues=issues)
 
     def sleep(self, seconds: float) -> None:
         self.now += 4 * seconds  # fewer rounds
@@ -56,7 +62,11 @@ class Model:
         return self
 
     def mysqld(self, host: Any) -> SimpleNamespace:
-        return SimpleNamespace(check=lambda *_, **__: None, restart=lambda **_: self.step(f"restart {host.name}"))
+        def check(*_: Any, **__: Any) -> str | None:
+            self.after.get(f"check {host.name}", lambda: None)()
+            return self.warnings.get(host.name)
+
+        return SimpleNamespace(check=check, restart=lambda **_: self.step(f"restart {host.name}"))
 
     def run(self, *arguments: str) -> str:
         done = CliRunner().invoke(app, ["-i", str(self._inventory), "restart", *arguments], catch_exceptions=False)
@@ -127,6 +137,52 @@ def test_a_cluster_that_stays_unhealthy_stops_the_run(model, code, arguments):
 def test_a_failover_meanwhile_stops_the_run(model):
     model.after["restart db2"] = lambda: setattr(model, "primary", "db3")
     assert (model.fails("--yes").reason, model.steps) == ("primary-changed", ["restart db2"])
+
+
+def test_a_second_run_is_refused_while_the_first_goes_on(model):
+    refusals = []
+    model.after["restart db2"] = lambda: refusals.append(model.fails("--yes", "db3"))
+    model.run("--yes", "db2")
+    assert ([error.exit_code for error in refusals], model.steps) == ([1], ["restart db2"])
+
+
+@pytest.mark.parametrize(
+    ("step", "drained", "steps"),
+    [("check db2", "db2", 0), ("restart db2", "db3", 1), ("restart db3", "db2", 2)],
+    ids=["at the question", "before its restart", "before the switchover"],
+)
+def test_a_drain_that_begins_meanwhile_stops_the_run(model, step, drained, steps):
+    model.after[step] = lambda: model.drains.update({drained: Drain("backup", "ann", 0)})
+    assert (model.fails("--yes").reason, model.steps) == ("drained", ["restart db2", "restart db3"][:steps])
+
+
+def test_a_drained_member_restarts_if_it_is_named(model):
+    model.drains["db3"] = Drain("backup", "ann", 0)
+    model.run("--yes", "db3")
+    assert model.steps == ["restart db3"]
+
+
+def test_a_member_that_was_down_and_has_started_meanwhile_is_not_stopped(model):
+    model.mysqlds["db2"] = {"state": "down"}
+    model.after["check db2"] = model.mysqlds.clear
+    told = json.loads(model.run("--yes", "db2", "db3", "-o", "json"))
+    assert (told["restarted"], model.steps) == (["db2", "db3"], ["restart db3"])
+
+
+@pytest.mark.parametrize(("version", "switches_over"), [("8.4.9", True), ("9.7.1", False)])
+def test_no_switchover_to_a_member_that_its_restart_has_upgraded_to_a_later_series(model, version, switches_over):
+    model.mysqlds = {name: {"version": "8.4.3"} for name in ("db1", "db2", "db3")}
+    model.after["restart db2"] = lambda: model.mysqlds["db2"].update(version=version)
+    if switches_over:
+        model.run("--yes")
+    else:
+        assert model.fails("--yes").reason == "older-replica"
+    assert ("switchover" in model.steps) == switches_over
+
+
+def test_what_the_check_of_a_host_finds_is_in_the_plan(model):
+    model.warnings["db3"] = "about db3"
+    assert json.loads(model.run("--dry-run", "-o", "json"))["plan"][-1] == "about db3"
 
 
 @pytest.mark.parametrize("cause", [KeyboardInterrupt(), HostError("db1: connection lost")])
