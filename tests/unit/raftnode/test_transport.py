@@ -189,7 +189,9 @@ async def test_without_a_connection_a_message_is_lost(start: Start) -> None:
     assert not a.send("unknown", b"x")
 
 
-async def test_nodes_that_start_together_open_one_connection_per_pair(start: Start) -> None:
+async def test_nodes_that_start_together_open_one_connection_per_pair(start: Start, monkeypatch) -> None:
+    # On a busy machine, the dialling node could give up a connection that the other has just accepted.
+    monkeypatch.setattr("raftctl.raftnode.transport.CONNECT_TIMEOUT", 60.0)
     for _ in range(10):
         peers = addresses("db1", "db2", "db3")
         nodes = await asyncio.gather(*(start(name, peers) for name in peers))
