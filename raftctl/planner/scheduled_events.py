@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 
 
@@ -56,6 +57,14 @@ def lacking(known: EventList, names: Iterable[EventName], later: Iterable[EventC
         if not gone:
             break
     return gone
+
+
+def came_after(known: EventList, current: EventList) -> GTIDSet:
+    """Return the transactions that may have changed an event on the server of `known` after it had made that list.
+
+    If that is another server, this one's own are left out: they are errant, or came after its promotion."""
+    later = current.gtids - known.gtids
+    return later if known.server_uuid == current.server_uuid else later - later.restrict(current.server_uuid)
 
 
 def may_have_run(due: float | None, *, now: float, unchanged: bool, primary_ended: float | None) -> bool:

@@ -89,6 +89,16 @@ def wait_for_events(stage: Stage, *jobs: str) -> None:
     stage.wait(lambda _: not any(column(stage, name, enabled) for name in others), "replicas run no event", SECONDS)
 
 
+def let_run(stage: Stage, *jobs: str) -> None:
+    """Enable exactly these events. After the test before, they already are; on a new cluster, they are not."""
+    primary = stage.healthy_primary()
+    enabled = column(stage, primary, "SELECT EVENT_NAME FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'")
+    if "late" not in enabled:
+        run(stage, primary, f"CREATE EVENT jobs.late {TICK.format('', 'late')}")
+    if ("early" in enabled) != ("early" in jobs):
+        run(stage, primary, f"ALTER EVENT jobs.early {'ENABLE' if 'early' in jobs else 'DISABLE'}")
+
+
 def purge_when_proven(stage: Stage, member: str) -> GTIDSet:
     wrote, proof = own(stage, member), stage.sandbox.directory / member / "state" / harmless.FILE
     wait_until(lambda: proof.exists() and f'"gtids":"{wrote}"' in proof.read_text(), what="the proof")
@@ -140,6 +150,7 @@ def test_the_primary_dies_after_log_rotation_and_a_new_event(stage: Stage) -> No
 
 
 def test_a_switchover_keeps_what_the_dba_disabled(stage: Stage) -> None:
+    let_run(stage, "early", "late")
     old = stage.healthy_primary()
     target = replicas(stage, old)[-1]
     known = stage.sandbox.directory / target / "state" / scheduled_events.FILE
@@ -164,6 +175,7 @@ def test_a_switchover_keeps_what_the_dba_disabled(stage: Stage) -> None:
 
 
 def test_a_memory_table_after_a_restart_and_then_a_real_write(stage: Stage) -> None:
+    let_run(stage, "late")
     primary = stage.healthy_primary()
     member = replicas(stage, primary)[0]
     if not is_group(stage):  # a group has only InnoDB tables, and checks each write of a member
@@ -187,6 +199,7 @@ def test_a_memory_table_after_a_restart_and_then_a_real_write(stage: Stage) -> N
 
 def test_events_run_after_a_power_failure(stage: Stage) -> None:
     """With semi-sync, the primary stays away until another member has taken over. A group needs all members."""
+    let_run(stage, "late")
     old, in_group = stage.healthy_primary(), is_group(stage)
     if not in_group:
         stage.acknowledge_from("disk")
@@ -204,6 +217,7 @@ def test_events_run_after_a_power_failure(stage: Stage) -> None:
 
 
 def test_an_account_from_an_earlier_release_is_reported_until_bootstrap(stage: Stage) -> None:
+    let_run(stage, "early", "late")
     target = replicas(stage, stage.healthy_primary())[0]
     revoke = "REVOKE EVENT ON *.* FROM raftctl@localhost, raftctl@'127.0.0.1'"
     with root(stage.sandbox, target) as conn, unlogged_and_writable(conn):

@@ -35,7 +35,7 @@ from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.errors import AccessDenied, NotVerified, StatementTimeout
 from raftctl.mysql.group import never_wait
 from raftctl.mysql.sessions import WATCHER
-from raftctl.planner.scheduled_events import lacking, may_have_run, statuses
+from raftctl.planner.scheduled_events import came_after, lacking, may_have_run, statuses
 
 logger = logging.getLogger(__name__)
 
@@ -205,7 +205,7 @@ class EventKeeper:
         events = {event.name: event for event in sql.read_events(conn) if event.name in disabled | self._strays}
         if not events:
             return {}
-        if known.server_uuid and sql.are_purged(conn, current.gtids - known.gtids):
+        if known.server_uuid and sql.are_purged(conn, came_after(known, current)):
             self._warn("check the status of recently changed events: the binary log of that time is purged")
         with self._connect() as reader:
             later = self._changes(reader, sql.read_list(conn).gtids - known.gtids)  # `current.gtids` may be too old

@@ -6,7 +6,8 @@ import pytest
 
 from raftctl.cluster.scheduled_events import EventList, EventStatus
 from raftctl.mysql.scheduled_events import parse_change
-from raftctl.planner.scheduled_events import lacking, may_have_run, statuses
+from raftctl.planner.scheduled_events import came_after, lacking, may_have_run, statuses
+from tests.support.planner_builders import UUIDS, gtids
 
 ON, OFF = EventStatus.ENABLED, EventStatus.DISABLED
 CREATE = "CREATE DEFINER=`a`@`%` EVENT IF NOT EXISTS e ON SCHEDULE EVERY 1 DAY DO DO 1"
@@ -60,3 +61,10 @@ def test_an_enabled_event_that_the_new_primary_lacks(statement: str, is_lacking:
     known = EventList(events=((("app", "e"), ON), (("app", "here"), ON), (("app", "off"), OFF)))
     later = filter(None, [parse_change(f"use `app`; {statement}")])
     assert lacking(known, [("app", "here")], later) == ([("app", "e")] if is_lacking else [])
+
+
+@pytest.mark.parametrize(("listed_by", "expected"), [("A", "A:91-100"), ("B", "A:91-100,B:1")])
+def test_its_own_errant_transactions_do_not_make_a_new_primary_doubt_the_list(listed_by, expected) -> None:
+    known = EventList(gtids=gtids("A:1-90"), server_uuid=UUIDS[listed_by])
+    current = EventList(gtids=gtids("A:1-100,B:1"), server_uuid=UUIDS["B"])
+    assert came_after(known, current) == gtids(expected)
