@@ -115,6 +115,7 @@ def _serve() -> None:
             test.sendall(b"%d\n" % pid)
             test.sendall(b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
             os._exit(0)
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell makes background jobs, and so us, ignore it
     signal.setitimer(signal.ITIMER_REAL, request["timeout"])
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     for stream, descriptor in enumerate(descriptors[1:], start=1):
