@@ -211,7 +211,8 @@ def _change_login(state: ClusterState, me: str, seen: MySQLObservation, context:
     assert seen.channel is not None
     if me not in state.locked and _is_left_alone(state, me, seen.channel):
         return _receive(state, me, seen, context)
-    if me in state.locked or (seen.gtid_received <= seen.gtid_executed and not seen.by_hand.delay_seconds):
+    is_delaying = seen.by_hand.delay_seconds and seen.channel.applier_running
+    if me in state.locked or (seen.gtid_received <= seen.gtid_executed and not is_delaying):
         return _repoint(state, me, seen, context)
     if not seen.channel.applier_running:
         return _receive(state, me, seen, context)

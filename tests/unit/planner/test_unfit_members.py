@@ -137,6 +137,15 @@ def test_a_delayed_replica_discards_what_the_primary_lacks(source: str) -> None:
     assert actions(WITH_ASYNC, seen, asked_epoch=1, primary_executed=gtids("A:1-101"))[-1] == do.StartReceiver()
 
 
+def test_a_delayed_replica_applies_again_after_a_discard_during_a_pause() -> None:
+    """The discard has stopped both threads, so it looks like somebody's STOP REPLICA."""
+    paused = a_state(members=list(WITH_ASYNC.members.values()), paused=Pause(reason="", by="ann", at_ms=0))
+    channel = a_channel(receiver="OFF", applier_running=False, heard_seconds=0.1)
+    seen = a_replica(by_hand=DELAY, channel=channel, semi_sync=a_semi_sync(replica_enabled=False))
+    found = actions(paused, seen, password_in_use=False, asked_epoch=1, primary_executed=gtids("A:1-100"))
+    assert found == (do.PointTo("db1"), do.StartReceiver(), do.StartApplier())
+
+
 def test_a_lagging_replica_changes_its_password_without_waiting() -> None:
     lagging = a_replica(executed="A:1-60", received="A:1-100")
     wanted = (do.PointTo("db1", keeps_relay_log=True), do.StartReceiver())
