@@ -308,6 +308,16 @@ def surface() -> set[str]:
 # --- for `record` ----------------------------------------------------------------------------------------
 
 
+def _has_versions(state):
+    """From 1.1.0 on, entries and snapshots may be in an envelope."""
+    return hasattr(state, "cluster_version")
+
+
+def _apply_entry(state, entry):
+    data = find("versions:unwrap")(entry.data) if _has_versions(state) else entry.data
+    return find("cluster.apply:apply")(state, codec.unpack(data, find("AnyCommand")), entry.index)
+
+
 def compact(config_path: Path) -> None:
     """Replace most of a stopped member's log by a snapshot, as its controller does when the log is long."""
     config = yaml.safe_load(config_path.read_text())
@@ -316,11 +326,12 @@ def compact(config_path: Path) -> None:
     state, membership, covered = find("ClusterState")(), None, log.entries[: len(log.entries) * 3 // 4]
     for entry in covered:
         if entry.kind is find("EntryKind").COMMAND:
-            state, _ = find("cluster.apply:apply")(state, codec.unpack(entry.data, find("AnyCommand")), entry.index)
+            state, _ = _apply_entry(state, entry)
         elif entry.data:
             membership = msgspec.msgpack.decode(entry.data, type=find("consensus.membership:Membership"))
     last = covered[-1]
-    wal.compact(find("Snapshot")(index=last.index, term=last.term, membership=membership, data=codec.pack(state)))
+    data = find("versions:wrap")(state, state.cluster_version) if _has_versions(state) else codec.pack(state)
+    wal.compact(find("Snapshot")(index=last.index, term=last.term, membership=membership, data=data))
     wal.close()
 
 
