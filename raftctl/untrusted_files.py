@@ -96,19 +96,25 @@ def acting_as(user: int) -> Iterator[None]:
         yield
         return
     group, groups = os.getegid(), os.getgroups()
+    theirs = groups_of(user)
     try:
-        account = pwd.getpwuid(user)
-    except KeyError:
-        raise PermissionError(errno.EPERM, f"the system has no user with uid {user}") from None
-    try:
-        os.setgroups(os.getgrouplist(account.pw_name, account.pw_gid))
-        os.setegid(account.pw_gid)
+        os.setgroups(theirs)
+        os.setegid(theirs[0])
         os.seteuid(user)
         yield
     finally:
         os.seteuid(0)
         os.setegid(group)
         os.setgroups(groups)
+
+
+def groups_of(user: int) -> list[int]:
+    """Return the user's groups, the primary one first. Raises OSError."""
+    try:
+        account = pwd.getpwuid(user)
+    except KeyError:
+        raise PermissionError(errno.EPERM, f"the system has no user with uid {user}") from None
+    return list(dict.fromkeys([account.pw_gid, *os.getgrouplist(account.pw_name, account.pw_gid)]))
 
 
 def _reopen(path: Path, place: int, how: int) -> int:

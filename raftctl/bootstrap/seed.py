@@ -22,6 +22,7 @@ from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.certificates import read_certificate
 from raftctl.mysql.client import Connection, Endpoint
 from raftctl.mysql.clone import AfterClone, CloneProgress, clone_from, clone_progress
+from raftctl.mysql.erasing import clear
 from raftctl.mysql.observe import observe
 from raftctl.mysql.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication import Source, stop_replica
@@ -109,7 +110,8 @@ def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progres
         stop_replica(conn, timeout=CALL_SECONDS)
         reporter.start()
         try:
-            after = clone_from(conn, source, timeout=CLONE_SECONDS_MAX)
+            clearance = clear(gtid_executed(conn), accepted=True)  # bootstrap's plan has named the copy
+            after = clone_from(conn, source, clearance, timeout=CLONE_SECONDS_MAX)
         finally:
             done.set()
     if after is AfterClone.MUST_BE_STARTED:

@@ -46,17 +46,28 @@ def switchover(options: Options, to: Target = None, dry_run: DryRun = False, yes
 
 
 @with_options
-def failover(options: Options, to: Target = None, dry_run: DryRun = False, yes: Yes = False) -> None:
+def failover(
+    options: Options,
+    to: Target = None,
+    accept_data_loss: Annotated[
+        bool,
+        typer.Option("--accept-data-loss", help="Go on even if acknowledged writes are lost. The plan names them."),
+    ] = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
     """Replace an unhealthy primary by hand.
 
-    raftctl does this by itself, unless automatic failover is off or paused.
+    raftctl does this by itself, unless automatic failover is off or paused. It refuses to lose an acknowledged write.
 
     Example: raftctl failover --dry-run
     """
-    _change(options, "failover", to, dry_run=dry_run, yes=yes)
+    _change(options, "failover", to, dry_run=dry_run, yes=yes, accepts_loss=accept_data_loss)
 
 
-def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: bool) -> None:
+def _change(
+    options: Options, kind: str, to: str | None, *, dry_run: bool, yes: bool, accepts_loss: bool = False
+) -> None:
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
 
@@ -65,8 +76,9 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
     timeout = options.timeout or CHANGE_SECONDS
     before = cluster.require_quorum(options.timeout)
     to = to and cluster.inventory.full_name(to, (row.name for row in before.members))
-    request = SwitchoverRequest if kind == "switchover" else FailoverRequest
-    body = request(target=to, by=requester())
+    body: SwitchoverRequest | FailoverRequest = SwitchoverRequest(target=to, by=requester())
+    if kind == "failover":
+        body = FailoverRequest(target=to, accept_data_loss=accepts_loss, by=body.by)
     plan = cluster.post(before, f"/v1/{kind}?dry_run=1", body, timeout)
     if kind == "switchover" and "before_switchover" in cluster.inventory.hooks and not plan.get("hook_seconds"):
         text = "the leader does not have hooks.before_switchover, so it will not run: run `raftctl bootstrap` first"
@@ -75,7 +87,7 @@ def _change(options: Options, kind: str, to: str | None, *, dry_run: bool, yes: 
     if not approved(question, plan.get("plan", []), options.output, dry_run=dry_run, yes=yes):
         return
     if kind == "switchover":  # name the target: a request that arrives twice must not change the primary twice
-        body = request(target=to or plan.get("target"), by=body.by)
+        body = SwitchoverRequest(target=to or plan.get("target"), by=body.by)
     began, hook_seconds = time.monotonic(), float(plan.get("hook_seconds", 0))
     with shown(lines=False) as progress:
         progress(f"{kind} of {cluster.name} is running")
@@ -105,7 +117,8 @@ def carry_out(
             hint="follow it with `raftctl status --watch` and `raftctl history`",
         )
     seconds = time.monotonic() - began
-    if after.primary == before.primary or (to and after.primary != to):
+    may_stay = getattr(body, "accept_data_loss", False)  # the primary that has lost writes may still be the best
+    if (after.primary == before.primary and not may_stay) or (to and after.primary != to):
         what = f"{kind} to {body.target}" if body.target else kind
         raise RefusedError(
             f"the {what} failed: after {seconds:.2f} s, the primary is {after.primary}",

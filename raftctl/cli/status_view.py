@@ -102,7 +102,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
         if what := advice(issue, status):
             issues.append(prose(what, lead="  -> "))
     members = _tree(status) if tree else _table(status, width, wide=wide)
-    saved = [Text(text, "dim") for text in wording.saved_transactions(status)]
+    saved = [Text(text, "dim") for text in wording.kept_data(status)]
     outsiders = [
         Text(f"{one.member}: {one} reads its binary log, and is not a member", "dim")
         for one in status.outsiders

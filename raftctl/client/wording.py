@@ -92,12 +92,18 @@ def pending_restarts(status: ClusterStatus) -> list[str]:
     return lines
 
 
-def saved_transactions(status: ClusterStatus) -> list[str]:
-    return [
-        f"{row.name}: removed transactions are saved in {row.mysql.saved}"
-        for row in status.members
-        if row.mysql is not None and row.mysql.saved
-    ]
+def kept_data(status: ClusterStatus) -> list[str]:
+    """Return a line for each copy that raftctl has made before it erased data."""
+    lines = []
+    for row in status.members:
+        kept = row.mysql.kept if row.mysql else ()
+        if row.mysql is not None and row.mysql.saved:
+            lines.append(f"{row.name}: removed transactions are saved in {row.mysql.saved}")
+        for one in kept:
+            until = f", until {one.until}" if one.until else ""
+            size = f"{one.bytes / (1 << 20):.1f} MiB"
+            lines.append(f"{row.name}: {one.path} ({size}{until}) has {one.why}. To remove it there: {one.remove}")
+    return lines
 
 
 def entry_member(entry: HistoryEntry) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
 
+STILL_SECONDS: Final = 15.0
 _LOGS: Final = "see `raftctl logs {member}`"
 
 # "{member}" stands for the member's name. The advice is "" if the issue's own text says what to do.
@@ -55,6 +56,11 @@ ADVICE: Final = {
     IssueCode.UNFIT: "",
     IssueCode.ACKNOWLEDGEMENTS_FORGOTTEN: "",
     IssueCode.ROWS_MISSING: "",
+    IssueCode.DATA_NOT_REPLICATED: "",
+    IssueCode.DATA_KEPT: "",
+    IssueCode.PATH_FAILS: "",
+    IssueCode.WRITES_STALLED: "look at SHOW PROCESSLIST on {member}, and end what holds the writes up. Unless that is "
+    "a global read lock, raftctl replaces the primary after 20 s, if automatic failover is on",
     IssueCode.WRITES_UNPROTECTED: "remove the option and restart mysqld on {member}. Then rebuild the replicas",
     IssueCode.ACTION_FAILING: f"remove the cause of the error; {_LOGS}",
     IssueCode.HELD_BACK: "if this lasts, remove the cause: the leader then continues by itself",
@@ -80,6 +86,7 @@ FAILING: Final = (
 )
 FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
 IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"
+STILL: Final = "nothing has moved for {seconds:.0f} s, so do not wait: see `raftctl logs {member}`"
 HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
 
 _OF_THE_PRIMARY: Final = frozenset({IssueCode.NO_PRIMARY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.CHANGE_UNDER_WAY})
@@ -96,7 +103,16 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
     if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
     is_patient = usual.startswith("wait") or issue.code in _CATCHING_UP
-    return ((is_patient and _without_progress(issue, status)) or usual).format(member=issue.member or "")
+    instead = is_patient and (_without_progress(issue, status) or _stands_still(issue, status))
+    return (instead or usual).format(member=issue.member or "")
+
+
+def _stands_still(issue: Issue, status: ClusterStatus) -> str | None:
+    """Whatever the cause, waiting is advised only while something moves (rule R18)."""
+    rows = [row for row in status.members if issue.member in (None, row.name)]
+    still = {row.name: row.mysql.still_seconds for row in rows if row.mysql and row.mysql.still_seconds is not None}
+    name = min(still, key=lambda name: still[name], default="")
+    return STILL.format(seconds=still[name], member=name) if name and still[name] >= STILL_SECONDS else None
 
 
 def _without_progress(issue: Issue, status: ClusterStatus) -> str | None:

@@ -92,6 +92,12 @@ class Event(enum.StrEnum):
     ERRANT_REPAIRED = "errant-repaired", Severity.INFO
     ERRANT_SAVED = "errant-saved", Severity.WARNING
     ERRANT_NOT_SAVED = "errant-not-saved", Severity.CRITICAL
+    DATA_KEPT = "data-kept", Severity.WARNING
+    DATA_NOT_KEPT = "data-not-kept", Severity.WARNING
+    KEPT_DATA_REMOVED = "kept-data-removed", Severity.INFO
+    WENT_BACKWARDS = "went-backwards", Severity.WARNING
+    LOSS_ACCEPTED = "loss-accepted", Severity.CRITICAL
+    ACCOUNTS_REPAIRED = "accounts-repaired", Severity.WARNING
     EVENTS_ENABLED = "scheduled-events-enabled", Severity.INFO
     EVENTS_NOT_ENABLED = "scheduled-events-not-enabled", Severity.WARNING
     UNFIT = "unfit", Severity.WARNING

@@ -8,6 +8,7 @@ import msgspec
 
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.kept import Kept
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 
@@ -27,6 +28,31 @@ class MySQLState(enum.StrEnum):
     UNKNOWN = "unknown"  # not observed yet
 
 
+class Stall(msgspec.Struct, frozen=True):
+    """Writes have begun on a mysqld, and none has finished for `seconds` (rule R18).
+
+    `where`: `innodb` or `commit` if raftctl's own test hangs there too; `lock` if they wait for a global read lock.
+    `text`: what the sessions show."""
+
+    where: str
+    seconds: float
+    text: str
+
+    @property
+    def is_on_purpose(self) -> bool:
+        return self.where == "lock"
+
+
+class PathFailure(msgspec.Struct, frozen=True):
+    """Why a member could not get another one's binary log in a rehearsal (rule R17).
+
+    `code`: MySQL's error number, 0 if there is none. `lasts`: several attempts have failed, for some seconds."""
+
+    code: int
+    text: str
+    lasts: bool = False
+
+
 class MySQLFacts(msgspec.Struct, frozen=True):
     """What a controller reports about its mysqld.
 
@@ -37,7 +63,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `saved`: raftctl saves transactions to a file before it removes them. This is the newest such file, "" if none.
     `needs_rebuild`: why only a CLONE can repair this server, else "". Only members of the sync set report this.
     `incomplete`: a CLONE started here but did not finish. Treat the server as empty, whatever `observation` says.
-    `commits_wait_seconds`: how long the same commits have been waiting for an acknowledgement."""
+    `commits_wait_seconds`: how long the same commits have been waiting for an acknowledgement.
+    `stranded`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16)."""
 
     state: MySQLState
     observation: MySQLObservation | None = None
@@ -52,6 +79,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`)
     commits_wait_seconds: float = 0.0
     keeps_failing: bool = False  # `error` is about an action that the controller has repeated in vain
+    stranded: GTIDSet = GTIDSet()
+    stall: Stall | None = None
 
     @property
     def errant_writes(self) -> GTIDSet:
@@ -111,7 +140,9 @@ class MemberReport(msgspec.Struct, frozen=True):
     `unheard`: the members that are silent for this controller. None if its release does not tell.
     `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago.
     `unsynced`: it may have acknowledged writes that are only in its host's memory (rule R13).
-    `forgot`: that memory was lost, and it has not caught up with a primary since."""
+    `forgot`: it has lost that memory or anything else that it held, and has not caught up with a primary since.
+    `lost`: the transactions that it had executed, and has lost (rule R16).
+    `failed_paths`: the members whose binary logs it could not get; under its own name, raftctl's login (rule R17)."""
 
     member: str
     seq: int
@@ -136,6 +167,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     unsynced: bool = False
     forgot: bool = False
     vip: VipReport | None = None  # None if the cluster has no virtual IP
+    lost: GTIDSet = GTIDSet()
+    failed_paths: dict[str, PathFailure] = {}
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -157,6 +190,14 @@ class MemberReport(msgspec.Struct, frozen=True):
     @property
     def damage(self) -> str:
         return self.mysql.damage if self.mysql else ""
+
+    @property
+    def stranded(self) -> GTIDSet:
+        return self.mysql.stranded if self.mysql else GTIDSet()
+
+    @property
+    def stall(self) -> Stall | None:
+        return self.mysql.stall if self.mysql else None
 
     @property
     def unfit(self) -> str:
@@ -186,7 +227,8 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `quorum_contact_seconds`: time since the leader's last contact with a majority (leader only).
     `primary_held`: the GTIDs on the primary's disk, according to its last report to this member.
     `executed_earlier`: what this member's mysqld had executed one to two seconds ago.
-    `primary_long_ago`: what the primary had executed about 30 seconds ago, according to its reports to this member."""
+    `primary_long_ago`: what the primary had executed about 30 seconds ago, according to its reports to this member.
+    `still_seconds`: how long nothing has moved on this member's mysqld. None if its release does not tell."""
 
     node: str
     version: str  # raftctl's version
@@ -204,3 +246,5 @@ class MemberFacts(msgspec.Struct, frozen=True):
     outlook: Outlook | None = None  # leader only
     executed_earlier: GTIDSet | None = None
     primary_long_ago: GTIDSet = GTIDSet()
+    kept: tuple[Kept, ...] = ()
+    still_seconds: float | None = None

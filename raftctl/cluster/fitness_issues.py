@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import Final
 
-from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MySQLState, PathFailure
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status_model import Issue, IssueCode, Notice
+
+_NO_BINARY_LOG: Final = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 
 
 def _verdicts(facts: Mapping[str, MemberFacts]) -> dict[str, Fitness]:
@@ -25,18 +28,64 @@ def fitness_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
 
 
 def forgetting_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
-    """Name the members of the sync set whose word does not count in a failover (rule R13)."""
+    """Name the members of the sync set whose word does not count in a failover (rules R13, R16)."""
     if state is None or state.is_async:
         return
     primary = state.primary or state.previous_primary
     text = (
-        "lost power, and may lack the writes that it acknowledged in the second before. It counts in a failover again "
+        "lost power or data, and may lack writes that it has acknowledged. It counts in a failover again "
         f"when it has caught up with {primary}. If {primary} is down, start it; if it is lost for good, "
-        "see `raftctl force-members --help`"
+        "see `raftctl failover --help`"
     )
     for name in state.sync_set:
         if name != primary and name in facts and facts[name].report.forgot:
             yield Issue(IssueCode.ACKNOWLEDGEMENTS_FORGOTTEN, name, text)
+
+
+def data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+    """Name writes that do not finish, and data that only one place has (rules R15, R16, R18)."""
+    for name, one in sorted(facts.items()):
+        for kept in one.kept:
+            if kept.is_missed:
+                text = (
+                    f"{kept.path} has {kept.why}. Copy what you need to the primary, then run on {name}: {kept.remove}"
+                )
+                yield Issue(IssueCode.DATA_KEPT, name, text)
+    if state is None or state.primary not in facts:
+        return
+    report = facts[state.primary].report
+    if (stall := report.stall) and stall.seconds >= STALLED_SECONDS:
+        text = f"no write has finished for {stall.seconds:.0f} s: {stall.text}"
+        yield Issue(IssueCode.WRITES_STALLED, state.primary, text)
+    if report.stranded:
+        rebuilds = ", then ".join(f"`raftctl member rebuild {m}`" for m in state.data_members if m != state.primary)
+        text = (
+            f"has {report.stranded.count()} transactions that no replica has and no binary log can deliver, as after "
+            f"loading a dump: {report.stranded}. To copy them to the replicas, run {rebuilds}"
+        )
+        yield Issue(IssueCode.DATA_NOT_REPLICATED, state.primary, text)
+
+
+def describe_path(member: str, source: str, failure: PathFailure) -> str:
+    if member == source:
+        return f"raftctl's account does not work on {source}: {failure.text}"
+    return f"{member} could not replicate from {source}: {failure.text}"
+
+
+def path_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+    """Name the rehearsals that fail, for the member that could not be followed (rule R17)."""
+    for member, one in sorted(facts.items()):
+        for source, failure in sorted(one.report.failed_paths.items()):
+            mysql = facts[source].report.mysql if source in facts else None
+            if not (state and failure.lasts and mysql and mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA)):
+                continue
+            fix = f"Remove the cause on {source}, or between the two hosts"
+            if member == source:
+                fix = "Run `raftctl bootstrap`"
+            elif failure.code == _NO_BINARY_LOG:
+                behind = source if member == state.primary else member
+                fix = f"If this lasts, run `raftctl member rebuild {behind}`"
+            yield Issue(IssueCode.PATH_FAILS, source, f"{describe_path(member, source, failure)}. {fix}")
 
 
 def notices(facts: Mapping[str, MemberFacts]) -> tuple[Notice, ...]:

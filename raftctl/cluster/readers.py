@@ -39,7 +39,9 @@ def outsiders(readers: Iterable[Reader], members: Mapping[str, str | None]) -> l
     accounts = {replication_user(name) for name, uuid in members.items() if uuid is None}
     found = []
     for reader in readers:
-        if reader.server_uuid in members.values():
+        # A controller's rehearsal has a member's account, and tells no UUID (rule R17).
+        is_rehearsal = reader.user in map(replication_user, members) and not (reader.server_uuid or reader.acknowledges)
+        if reader.server_uuid in members.values() or is_rehearsal:
             continue
         if reader.user in accounts:
             accounts.remove(reader.user)

@@ -30,9 +30,12 @@ class SwitchoverRequest(_Body, frozen=True):
 
 
 class FailoverRequest(_Body, frozen=True):
-    """POST /v1/failover. Without a `target`, the best replica takes over."""
+    """POST /v1/failover. Without a `target`, the best replica takes over.
+
+    `accept_data_loss`: go on even if the members that are left may lack acknowledged writes."""
 
     target: _Name | None = None
+    accept_data_loss: bool = False
 
 
 class AddRequest(_Body, frozen=True):

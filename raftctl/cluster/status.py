@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState, Outlook
-from raftctl.cluster.fitness_issues import fitness_issues, forgetting_issues, notices
+from raftctl.cluster.fitness_issues import data_issues, fitness_issues, forgetting_issues, notices, path_issues
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.issues import APPLIER_STOPPED, NOT_ASKED, find_issues
 from raftctl.cluster.maintenance import NO_END, utc
@@ -104,7 +104,8 @@ def build_status(
     rows = tuple(_member_row(evidence, name, now_via or {}) for name in sorted(evidence.members))
     found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
     outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
-    found = tuple(sorted((*found, *vip_issues(state, evidence.facts)), key=lambda issue: not issue.code.critical))
+    found += (*vip_issues(state, evidence.facts), *data_issues(state, evidence.facts))
+    found = tuple(sorted((*found, *path_issues(state, evidence.facts)), key=lambda issue: not issue.code.critical))
     issues = _two_branches(evidence) + found + tuple(fitness_issues(evidence.facts))
     issues += tuple(forgetting_issues(state, evidence.facts))
     issues += outsider_issues(state, outsiders) + _failing_actions(evidence) + _held_back(evidence)
@@ -276,6 +277,7 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> Me
     return msgspec.structs.replace(
         row,
         raft=RaftRow(raft.state, raft.term, raft.commit_index, raft.applied_index, raft.log_index),
+        mysql=row.mysql and msgspec.structs.replace(row.mysql, kept=answer.kept, still_seconds=answer.still_seconds),
         lease_seconds=answer.report.lease_seconds,
         note=answer.report.note or None,
         raftctl_version=answer.version,

@@ -9,6 +9,7 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.kept import Kept
 from raftctl.cluster.readers import reader_text
 
 SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
@@ -71,6 +72,10 @@ class IssueCode(enum.StrEnum):
     SINGLE_POINT_OF_FAILURE = "single-point-of-failure"
     VIP_MISSING = "vip-missing"
     VIP_NOT_READY = "vip-not-ready"
+    WRITES_STALLED = "writes-stalled"
+    DATA_NOT_REPLICATED = "data-not-replicated"
+    PATH_FAILS = "path-fails"
+    DATA_KEPT = "data-kept"
 
     @property
     def critical(self) -> bool:
@@ -89,6 +94,8 @@ _CRITICAL = frozenset(
         IssueCode.ACKS_SHORT,
         IssueCode.SEMI_SYNC_OFF,
         IssueCode.VIP_MISSING,
+        IssueCode.WRITES_STALLED,
+        IssueCode.DATA_NOT_REPLICATED,
     }
 )
 
@@ -150,7 +157,9 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `saved`: the newest backup file, "" if none. raftctl backs up transactions before it removes them.
     `connections`, `connections_max`: if they are equal, mysqld refuses clients (max_connections).
     `restart_pending`: the settings that mysqld gets only at its next start.
-    `delay_seconds`: a replica's SOURCE_DELAY."""
+    `delay_seconds`: a replica's SOURCE_DELAY.
+    `kept`: what raftctl has copied on this host before it erased the original.
+    `still_seconds`: how long this mysqld has neither changed its state, nor received, applied or copied anything."""
 
     address: str
     version: str | None = None
@@ -177,6 +186,8 @@ class MySQLRow(msgspec.Struct, frozen=True):
     restart_pending: tuple[str, ...] | None = None
     delay_seconds: int | None = None
     commits_wait_seconds: float | None = None
+    kept: tuple[Kept, ...] = ()
+    still_seconds: float | None = None
 
 
 class MemberRow(msgspec.Struct, frozen=True):

@@ -214,6 +214,7 @@ class Node:
             password=self._password,
             held_by=self.questions.held_by,
             reports=self.leader.book.all_latest,
+            hears=lambda member: not self.leader.unheard((member,)),
             leader=lambda: self.raft.status().leader,
             cluster_id=self.config.cluster_id,
             clock=clock.now,
@@ -308,6 +309,10 @@ class Node:
             tasks["checking for damaged data"] = self.reconciler.corruption.run
             tasks["checking the requirements"] = self.reconciler.fitness.run
             tasks["comparing certificates"] = self.reconciler.certificate.run
+            tasks["rehearsing a failover"] = self.reconciler.rehearsals.run
+            tasks["watching the progress of writes"] = self.reconciler.progress.run
+            tasks["saving what mysqld holds"] = self.reconciler.keep_held_saved
+            tasks["looking after kept data"] = self.reconciler.keeper.run
         if self._events is not None:
             tasks["keeping scheduled events"] = self._events.run
         if self.watchdog is not None:
@@ -481,6 +486,8 @@ class Node:
             outlook=self.leader.outlook(),
             executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
             primary_long_ago=self.leader.book.executed_long_ago(state.primary),
+            kept=self.reconciler.keeper.kept if self.reconciler else (),
+            still_seconds=self.reconciler.still_seconds if self.reconciler else None,
         )
 
     def _password(self, user: str, uid: str = "") -> Secret:

@@ -57,6 +57,7 @@ OPTIONAL_PRIVILEGES = (
     "ALLOW_NONEXISTENT_DEFINER",
     "REFERENCES",  # see a table's engine, to judge an errant transaction; it gives no access to rows
     "XA_RECOVER_ADMIN",  # list the prepared XA transactions that block a CLONE
+    "CREATE TEMPORARY TABLES",  # test whether InnoDB still takes writes
 )
 REPLICATION_PRIVILEGES = ("REPLICATION SLAVE", "BACKUP_ADMIN")
 # With Group Replication, the admin account and the replication accounts need these in addition.
@@ -86,7 +87,10 @@ READER_TABLES = (  # in performance_schema; `observe` reads them
 NO_EXPIRY_OR_HISTORY = (
     "PASSWORD EXPIRE NEVER PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY PASSWORD REQUIRE CURRENT OPTIONAL"
 )
-_NO_CONNECTION_LIMIT = "WITH MAX_USER_CONNECTIONS 100000"  # the largest max_connections; 0 means the global limit
+# 100000 is the largest max_connections; 0 would mean the global limit.
+_NO_CONNECTION_LIMIT = (
+    "WITH MAX_USER_CONNECTIONS 100000 MAX_CONNECTIONS_PER_HOUR 0 MAX_QUERIES_PER_HOUR 0 MAX_UPDATES_PER_HOUR 0"
+)
 _POLICY_PRIVILEGE = "AUTHENTICATION_POLICY_ADMIN"  # from 8.0.27; see `policy_privileges`
 _UNKNOWN_PRIVILEGE = (1064, 1149, 3619)  # ER_PARSE_ERROR, ER_SYNTAX_ERROR, ER_ILLEGAL_PRIVILEGE_LEVEL
 _NO_MORE_SESSIONS = (1040, 1203, 1226)  # ER_CON_COUNT_ERROR, ER_TOO_MANY_USER_CONNECTIONS, ER_USER_LIMIT_REACHED
@@ -130,6 +134,13 @@ def create_admin(conn: Connection, password: Secret, privileges: Collection[str]
                 _grant_if_possible(change, privilege, account)
         for host in ADMIN_HOSTS:
             change.execute("ALTER USER %s@%s ACCOUNT UNLOCK", (ADMIN_USER, host))
+
+
+def repair_replication_account(conn: Connection, member: str, password: Secret, privileges: Collection[str]) -> None:
+    """Make the account as `keep_accounts` does, and unlock it."""
+    create_remote_account(conn, replication_user(member), password, privileges=privileges)
+    admit(conn, member)
+    conn.execute("SET GLOBAL host_cache_size = @@GLOBAL.host_cache_size")  # this unblocks all hosts
 
 
 def _grant_if_possible(conn: Changes, privilege: str, account: tuple[str, str]) -> None:
@@ -372,7 +383,8 @@ def changing_accounts(conn: Connection, *, hurry: bool = False) -> Iterator[Chan
             try:
                 gate = stack.enter_context(write_gate(conn))
             except MySQLError as error:
-                if error.code not in _NO_MORE_SESSIONS:  # only the DBA's account has such limits, during bootstrap
+                # Only the DBA's account has such limits, during bootstrap. And raftctl may be repairing its own login.
+                if error.code not in _NO_MORE_SESSIONS and not isinstance(error, AccessDenied):
                     raise
         stack.enter_context(_unlogged(conn) if gate or not is_closed else unlogged_and_writable(conn))
         yield gate or conn

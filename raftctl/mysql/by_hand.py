@@ -16,6 +16,7 @@ import msgspec
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import changing_accounts, changing_plugins, is_own, unlogged_and_writable
 from raftctl.mysql.client import Connection
+from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import applier_state, receiver_state, start_applier, start_receiver, stop_replica
 from raftctl.mysql.server_config import PLUGINS
@@ -251,14 +252,17 @@ def set_source(conn: Connection, options: SourceOptions | None) -> None:
     now = read_source(conn)
     if _login(now) == _login(options):
         return
+    clearance = clear(NOTHING)  # the source sends them again
     if now is not None:
         stop_replica(conn, timeout=STOP_SECONDS)
-        conn.execute("RESET REPLICA ALL FOR CHANNEL ''" if options is None else "RESET REPLICA FOR CHANNEL ''")
+        erase(
+            conn, clearance, "RESET REPLICA ALL FOR CHANNEL ''" if options is None else "RESET REPLICA FOR CHANNEL ''"
+        )
     if options is not None:
         numbers = [f"{name} = {value}" for name, value in options.items() if isinstance(value, int | float)]
         texts = {name: value for name, value in options.items() if not isinstance(value, int | float)}
         listed = ", ".join([*numbers, *(f"{name} = %s" for name in texts), "SOURCE_AUTO_POSITION = 1"])
-        conn.execute(f"CHANGE REPLICATION SOURCE TO {listed} FOR CHANNEL ''", tuple(texts.values()))
+        erase(conn, clearance, f"CHANGE REPLICATION SOURCE TO {listed} FOR CHANNEL ''", tuple(texts.values()))
 
 
 def _login(options: SourceOptions | None) -> list[Any]:

@@ -7,6 +7,7 @@ socket, where no other process can pretend to be mysqld."""
 from __future__ import annotations
 
 import base64
+import functools
 import ssl
 import textwrap
 from dataclasses import replace
@@ -42,6 +43,19 @@ def expect(server: ServerCertificate) -> ssl.SSLContext:
     return context
 
 
+@functools.lru_cache(maxsize=32)
+def trusting(server: ServerCertificate) -> ssl.SSLContext:
+    """Return a TLS context that verifies this server as a replica does: by its issuer, if that is known."""
+    if not server.authority:
+        return unverified_tls()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.load_verify_locations(cadata=server.authority)
+    if server.authority != server.certificate:
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
 def authority_file(server: ServerCertificate) -> bytes:
     """Return the content of the file for SOURCE_SSL_CA and clone_ssl_ca.
 
@@ -66,13 +80,8 @@ class _Expecting(ssl.SSLContext):
 
 def _verified(own: Endpoint, shown: ServerCertificate, *, timeout: float) -> bytes:
     """Return mysqld's certificate if it is valid and `shown.authority` signed it, else b""."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.load_verify_locations(cadata=shown.authority)
-    if shown.authority != shown.certificate:
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
-        with _connect(own, context, timeout=timeout) as conn:
+        with _connect(own, trusting(shown), timeout=timeout) as conn:
             return conn.server_certificates()[0]
     except UnknownServer:
         return b""

@@ -114,6 +114,7 @@ class Connection:
         self.endpoint = endpoint
         self.timeout = timeout
         self.thread_id: int = session.thread_id()
+        self.listener = (0, 0, 0)  # for a session at the administrative port: who listens at the unix socket
 
     def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
         """Run a statement and return the number of affected rows.
@@ -134,6 +135,12 @@ class Connection:
             cursor.execute(sql, _plain(args))
             row = cursor.fetchone()
             return row[0] if row else None
+
+    def command(self, code: int, payload: bytes) -> None:
+        """Send a command of MySQL's protocol, and read the first packet of the answer. Errors: see `execute`."""
+        with self._call((), None):
+            self._session._execute_command(code, payload)
+            self._session._read_packet()
 
     def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
         """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""
@@ -170,8 +177,10 @@ class Connection:
 
     def _credentials(self) -> tuple[int, int, int]:
         """Return the pid, uid and gid of the server (SO_PEERCRED), or zeros if unknown."""
-        if not self.is_open or self._session._sock.family != socket.AF_UNIX:
+        if not self.is_open:
             return 0, 0, 0
+        if self._session._sock.family != socket.AF_UNIX:
+            return self.listener
         found = self._session._sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         pid, user, group = _CREDENTIALS.unpack(found)
         return pid, user, group
@@ -220,8 +229,38 @@ def connect(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: float 
         port = endpoint.admin_port() if endpoint.admin_port is not None else 0
         if not port:
             raise
-    aside = replace(endpoint, unix_socket="", host="127.0.0.1", port=port, admin_port=None, tls=unverified_tls())
-    return _connect(aside, connect_timeout=connect_timeout, timeout=timeout)
+    return _connect(at_admin_port(endpoint, port), connect_timeout=connect_timeout, timeout=timeout)
+
+
+def at_admin_port(endpoint: Endpoint, port: int) -> Endpoint:
+    return replace(endpoint, unix_socket="", host="127.0.0.1", port=port, admin_port=None, tls=unverified_tls())
+
+
+def connect_aside(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: float = 5.0) -> Connection:
+    """Like `connect`, but prefer the administrative port: there, no session queues behind clients in a thread pool."""
+    port = endpoint.admin_port() if endpoint.admin_port is not None else 0
+    if port and (listener := _listener(endpoint)):
+        try:
+            conn = _connect(at_admin_port(endpoint, port), connect_timeout=connect_timeout, timeout=timeout)
+        except ConnectTimeout:
+            raise
+        except MySQLError:
+            pass
+        else:
+            conn.listener = listener
+            return conn
+    return connect(endpoint, connect_timeout=connect_timeout, timeout=timeout)
+
+
+def _listener(endpoint: Endpoint) -> tuple[int, int, int] | None:
+    """Return pid, uid and gid of the mysqld at the unix socket, without a login. None if there is none."""
+    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as raw:
+        raw.setblocking(False)
+        raw.connect(endpoint.unix_socket)
+        require_mysqld(raw, endpoint.unix_socket, endpoint.unit)
+        pid, user, group = _CREDENTIALS.unpack(raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+        return pid, user, group
+    return None
 
 
 def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> Connection:

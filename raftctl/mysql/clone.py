@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection
+from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
 from raftctl.mysql.errors import ConnectionLost, NotVerified
 from raftctl.mysql.fencing import end_client_sessions
 from raftctl.mysql.replication import Source, end_replication
@@ -47,7 +48,7 @@ class CloneProgress:
     began: str = ""
 
 
-def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone:
+def clone_from(conn: Connection, donor: Source, clearance: Clearance, *, timeout: float) -> AfterClone:
     """Replace this server's data, including accounts, with the donor's.
 
     Stops replication and leaves it stopped. `timeout` limits the CLONE statement. `donor.user` needs BACKUP_ADMIN on
@@ -80,7 +81,9 @@ def clone_from(conn: Connection, donor: Source, *, timeout: float) -> AfterClone
         _reopen(conn)
         raise
     try:
-        conn.execute(
+        erase(
+            conn,
+            clearance,
             "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s REQUIRE SSL",
             (donor.user, host, donor.port, donor.password),
             timeout=timeout,
@@ -144,9 +147,10 @@ def discard_prepared_xa(conn: Connection) -> int:
             " `raftctl bootstrap` grants it, if it can log in with the DBA's account"
         ) from None
     conn.execute("SET SESSION sql_log_bin = 0")
+    clearance = clear(NOTHING)  # that of the running CLONE covers them
     for row in prepared:
         xid, length = bytes.fromhex(row["data"].removeprefix("0x")), row["gtrid_length"]
-        conn.execute(f"XA ROLLBACK X'{xid[:length].hex()}', X'{xid[length:].hex()}', {row['formatID']:d}")
+        erase(conn, clearance, f"XA ROLLBACK X'{xid[:length].hex()}', X'{xid[length:].hex()}', {row['formatID']:d}")
     return len(prepared)
 
 

@@ -3,7 +3,7 @@
 A CLONE writes the donor's FILE as FILE.#clone. The next start renames FILE to FILE.#clone_save, puts the copy in its
 place, and deletes the saved file after the recovery. MySQL does not sync its lists of these files, so a loss of power
 can leave the saved ones behind. After another CLONE all three names exist, and each start ends with "Invalid File
-State: 111" (`file_roll_forward` in storage/innobase/clone/clone0api.cc). Standard library only."""
+State: 111" (`file_roll_forward` in storage/innobase/clone/clone0api.cc)."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl import untrusted_files
+from raftctl.mysql import erasing
 from raftctl.mysql.files import ServerFiles
 
 _LISTS: Final = ("#clone/#replace_files", "#clone/#old_files")
@@ -25,7 +26,7 @@ def remove_stale(files: ServerFiles) -> list[str]:
     for path in _listed(files):
         with untrusted_files.acting_as(files.owner):  # that user wrote the list
             if all(os.path.lexists(path + ending) for ending in ("", _CLONED, _SAVED)):
-                Path(path + _SAVED).unlink()
+                erasing.delete(Path(path + _SAVED), erasing.clear(erasing.NOTHING))  # a cleared CLONE has replaced it
                 removed.append(path + _SAVED)
     return removed
 

@@ -58,3 +58,13 @@ def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
 def directories_of(files: ServerFiles) -> tuple[Path, ...]:
     """Return the data directory and, if different, the binary log's directory."""
     return tuple(dict.fromkeys((Path(files.datadir), Path(files.binlog_index).parent)))
+
+
+def innodb_paths(conn: Connection) -> list[Path]:
+    """Return InnoDB's tablespaces and its redo log, wherever they are. Raises MySQLError."""
+    (row,) = conn.query("SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.innodb_log_group_home_dir AS redo")
+    datadir = Path(row["datadir"])
+    spaces = conn.query("SELECT FILE_NAME AS name FROM information_schema.FILES WHERE FILE_TYPE <> 'TEMPORARY'")
+    redo = datadir / (row["redo"] or "")
+    logs = [*redo.glob("#innodb_redo"), *redo.glob("ib_logfile*")]  # the second kind before MySQL 8.0.30
+    return [*(datadir / space["name"] for space in spaces if space["name"]), *logs]

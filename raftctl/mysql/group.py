@@ -91,20 +91,8 @@ FROM performance_schema.replication_group_members
 # In a group, only a member that is about to stop uses the fencer's account (`controller.mysqld_unit.last_secondary`).
 _CLOSED_BY = "SELECT SET_USER FROM performance_schema.variables_info WHERE VARIABLE_NAME = 'read_only'"
 
-# Returns no row if the server is outside a group or has begun to leave it. Every commit is briefly in the state
-# 'waiting for handler commit', so only statements that have waited 2 seconds count. A probe is the empty transaction of
-# FlushPendingAcks. A probe that waits for FLUSH TABLES WITH READ LOCK says nothing about the group and does not count.
-# Its state is then "Waiting for commit lock" (the lock is on this server), or "Executing hook on transaction begin."
-# (the lock is on a member that must first apply earlier transactions).
-_WAITING_COMMITS = f"""
-SELECT COUNT(IF(thread.PROCESSLIST_STATE = 'waiting for handler commit', 1, NULL)) AS waiting_commits,
-       COUNT(IF(thread.PROCESSLIST_INFO = '{EMPTY_TRANSACTION}' AND thread.PROCESSLIST_STATE NOT LIKE '% lock'
-                AND thread.PROCESSLIST_STATE NOT LIKE '%hook on transaction begin%', 1, NULL)) AS waiting_probes
-FROM performance_schema.replication_group_communication_information
-LEFT JOIN performance_schema.threads AS thread
-       ON thread.NAME = 'thread/sql/one_connection' AND thread.PROCESSLIST_TIME >= 2
-HAVING COUNT(*) > 0
-"""  # noqa: S608 (contains only constants)
+# No row if the server is outside a group, or has begun to leave it.
+_INSIDE = "SELECT COUNT(*) FROM performance_schema.replication_group_communication_information"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -145,13 +133,8 @@ def read_view(conn: Connection, *, timeout: float | None = None) -> GroupView:
         view = read_errors(conn, view, timeout=timeout)
     if view.is_primary and own["read_only"] and view.settings:  # without settings, reading variables would block
         view = msgspec.structs.replace(view, was_held=conn.scalar(_CLOSED_BY, timeout=timeout) == FENCER_USER)
-    is_alone = view.has_majority and len(view.members) == 1
-    if not is_alone and not (view.is_primary and view.reachable == len(view.members)):
-        return view
-    inside = conn.query(_WAITING_COMMITS, timeout=timeout)
-    if not inside:
-        return msgspec.structs.replace(view, members=()) if is_alone else view
-    return msgspec.structs.replace(view, **inside[0])
+    is_leaving = view.has_majority and len(view.members) == 1 and not conn.scalar(_INSIDE, timeout=timeout)
+    return msgspec.structs.replace(view, members=()) if is_leaving else view
 
 
 def parse_view(own: Row, members: Sequence[Row]) -> GroupView:

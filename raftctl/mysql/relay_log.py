@@ -35,6 +35,11 @@ class RelayLogs:
     index: str
     owner: int | None
 
+    def files(self) -> list[Path]:
+        """Return the files that exist, whatever the index says. Raises OSError."""
+        index = self.datadir / self.index
+        return sorted(p for p in index.parent.iterdir() if p.stem == index.stem and p.suffix[1:].isdigit())
+
     def sync(self, *, timeout: float) -> None:
         """Sync the files. This is cheap if they are on disk already.
 

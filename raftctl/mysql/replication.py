@@ -12,9 +12,11 @@ from dataclasses import dataclass
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.client import Connection, Row
+from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
 from raftctl.mysql.errors import NotApplied, NotVerified
 from raftctl.mysql.relay_log import sync_relay_logs
 from raftctl.mysql.sessions import end_own_sessions, end_sessions
+from raftctl.mysql.variables import gtid_executed
 from raftctl.mysql.version import ServerVersion
 from raftctl.secret import Secret
 
@@ -164,15 +166,15 @@ def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
     configured = conn.query(_CONFIGURED, (HEARTBEAT_SECONDS,))
     has_our_options = bool(configured and configured[0]["is_ours"])
     conn.execute(STOP_RECEIVER, timeout=timeout)
-    _refuse_unapplied(conn)
+    clearance = _all_applied(conn)
     if not has_our_options:
         end_replication(conn, timeout=timeout)
     if applier_state(conn) == "OFF":
         # All relay logs are applied, so RESET REPLICA loses nothing. If mysqld was killed while it deleted relay logs,
         # their index lists missing files. Replication then starts only after a reset (errors 1871, 1872).
-        _reset(conn, timeout=timeout)
+        _reset(conn, clearance, timeout=timeout)
     options = _RECEIVER_OPTIONS + (() if has_our_options else _APPLIER_OPTIONS)
-    _change_source(conn, source, configured, options, timeout=timeout)
+    _change_source(conn, clearance, source, configured, options, timeout=timeout)
 
 
 def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> None:
@@ -183,15 +185,15 @@ def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> No
     conn.execute(STOP_RECEIVER, timeout=timeout)
     if applier_state(conn) != "ON":
         raise NotApplied(f"{conn.endpoint}: the applier has stopped, so MySQL would delete the relay log")
-    _change_source(conn, source, configured, _RECEIVER_OPTIONS, timeout=timeout)
+    _change_source(conn, clear(NOTHING), source, configured, _RECEIVER_OPTIONS, timeout=timeout)
 
 
-def discard_relay_log(conn: Connection, *, timeout: float) -> None:
-    """Stop replication, and delete what was received but not applied.
+def discard_relay_log(conn: Connection, elsewhere: GTIDSet, *, timeout: float) -> None:
+    """Stop replication, and delete what was received but not applied. Raises OnlyCopy unless that is `elsewhere`.
 
     In the sync set, only a member that has forgotten may do this (rules R5, R13)."""
     end_replication(conn, timeout=timeout)
-    _reset(conn, timeout=timeout)
+    _reset(conn, clear(unapplied(conn), elsewhere=elsewhere), timeout=timeout)
 
 
 def clear_delay(conn: Connection, *, timeout: float) -> None:
@@ -201,10 +203,12 @@ def clear_delay(conn: Connection, *, timeout: float) -> None:
     SOURCE_AUTO_POSITION off, so only a new primary may call this with a stopped receiver."""
     conn.execute("STOP REPLICA SQL_THREAD FOR CHANNEL ''", timeout=timeout)
     if receiver_state(conn) != "OFF":
-        conn.execute("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0 FOR CHANNEL ''", timeout=timeout)
+        erase(conn, clear(NOTHING), "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0 FOR CHANNEL ''", timeout=timeout)
     else:
         (status,) = conn.query("SHOW REPLICA STATUS FOR CHANNEL ''", timeout=timeout)
-        conn.execute(
+        erase(
+            conn,
+            clear(NOTHING),
             "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0, SOURCE_AUTO_POSITION = 0, RELAY_LOG_FILE = %s,"
             " RELAY_LOG_POS = %s FOR CHANNEL ''",
             (status["Relay_Log_File"], status["Relay_Log_Pos"]),
@@ -213,22 +217,32 @@ def clear_delay(conn: Connection, *, timeout: float) -> None:
     start_applier(conn, timeout=timeout)
 
 
-def _reset(conn: Connection, *, timeout: float) -> None:
+def _reset(conn: Connection, clearance: Clearance, *, timeout: float) -> None:
     """Delete the relay log. RESET REPLICA also clears SOURCE_DELAY, so set that again."""
     delay = conn.scalar(
         "SELECT DESIRED_DELAY FROM performance_schema.replication_applier_configuration WHERE CHANNEL_NAME = ''"
     )
-    conn.execute("RESET REPLICA FOR CHANNEL ''", timeout=timeout)
+    erase(conn, clearance, "RESET REPLICA FOR CHANNEL ''", timeout=timeout)
     if delay:
-        conn.execute("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = %s FOR CHANNEL ''", (delay,), timeout=timeout)
+        erase(
+            conn, clearance, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = %s FOR CHANNEL ''", (delay,), timeout=timeout
+        )
 
 
 def _change_source(
-    conn: Connection, source: Source, configured: Sequence[Row], options: Sequence[str], *, timeout: float
+    conn: Connection,
+    clearance: Clearance,
+    source: Source,
+    configured: Sequence[Row],
+    options: Sequence[str],
+    *,
+    timeout: float,
 ) -> None:
     # The DBA's compression stays, but the new source may not offer it.
     algorithms = {"uncompressed", *(configured[0]["compression"].lower().split(",") if configured else ())} - {""}
-    conn.execute(
+    erase(
+        conn,
+        clearance,
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_USER = %s, SOURCE_PASSWORD = %s,"
         f" SOURCE_SSL_CA = %s, SOURCE_COMPRESSION_ALGORITHMS = %s, {', '.join(options)} FOR CHANNEL ''",
         (source.host, source.port, source.user, source.password, source.authority, ",".join(sorted(algorithms))),
@@ -241,9 +255,9 @@ def forget_source(conn: Connection, *, timeout: float) -> None:
 
     Raises NotApplied if received transactions are not applied yet, because this deletes the relay log (rule R5)."""
     conn.execute(STOP_RECEIVER, timeout=timeout)
-    _refuse_unapplied(conn)
+    clearance = _all_applied(conn)
     end_replication(conn, timeout=timeout)
-    conn.execute("RESET REPLICA ALL FOR CHANNEL ''", timeout=timeout)
+    erase(conn, clearance, "RESET REPLICA ALL FOR CHANNEL ''", timeout=timeout)
 
 
 def has_channels(conn: Connection) -> bool:
@@ -251,8 +265,9 @@ def has_channels(conn: Connection) -> bool:
 
 
 def reset_binary_logs(conn: Connection, *, timeout: float) -> None:
-    """Delete all binary logs and GTIDs."""
-    conn.execute(ServerVersion.parse(conn.scalar("SELECT VERSION()")).reset_binary_logs, timeout=timeout)
+    """Delete all binary logs and GTIDs of a server without data. Bootstrap's plan has named that."""
+    clearance = clear(gtid_executed(conn), accepted=True)
+    erase(conn, clearance, ServerVersion.parse(conn.scalar("SELECT VERSION()")).reset_binary_logs, timeout=timeout)
 
 
 def end_replication(conn: Connection, *, timeout: float) -> None:
@@ -283,7 +298,7 @@ def _coordinator(conn: Connection) -> frozenset[int]:
     return frozenset(row["id"] for row in rows)
 
 
-def _refuse_unapplied(conn: Connection) -> None:
+def _all_applied(conn: Connection) -> Clearance:
     if receiver_state(conn) != "OFF":
         raise NotVerified(f"{conn.endpoint}: the receiver did not stop")
     if left := unapplied(conn):
@@ -291,6 +306,7 @@ def _refuse_unapplied(conn: Connection) -> None:
             f"{conn.endpoint}: {left.count()} received transactions are not applied yet: {left}",
             hint="wait until the applier has executed them, or fix what stops it",
         )
+    return clear(left)
 
 
 def _applier_error(conn: Connection) -> str:

@@ -85,9 +85,15 @@ def saved_in(directory: Path, *, second_group: int = 0) -> GTIDSet:
     for path in directory.glob(f"{_prefix(second_group)}[!.]*"):
         if not second_group and path.name.startswith(_SECOND_GROUP):
             continue
-        with contextlib.suppress(BinlogError), open_binlog(path, is_copy=True) as copy:
-            found |= GTIDSet(transaction.gtid for transaction in copy.transactions())
+        found |= gtids_in(path)
     return found
+
+
+def gtids_in(copy: Path) -> GTIDSet:
+    """Return the transactions in a saved file; none if it is unreadable."""
+    with contextlib.suppress(BinlogError), open_binlog(copy, is_copy=True) as binlog:
+        return GTIDSet(transaction.gtid for transaction in binlog.transactions())
+    return GTIDSet()
 
 
 def newest(directory: Path) -> str:

@@ -27,6 +27,7 @@ from raftctl import untrusted_files
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError, RaftctlError
+from raftctl.mysql import erasing
 from raftctl.mysql.binlog import (
     MAGIC,
     BinlogError,
@@ -39,7 +40,7 @@ from raftctl.mysql.binlog import (
     open_binlog,
 )
 from raftctl.mysql.files import ServerFiles
-from raftctl.mysql.saved import new_copy
+from raftctl.mysql.saved import gtids_in, new_copy
 
 # --- planning --------------------------------------------------------------------------------------------
 
@@ -146,13 +147,16 @@ def save(binlog: BinlogFile, cut: Cut, directory: Path) -> Path:
     return directory / name
 
 
-def apply(binlog: BinlogFile, cut: Cut, files: ServerFiles) -> None:
-    """Renew the server's UUID, then cut its binary log. Call `save` first. Raises NotCut.
+def apply(binlog: BinlogFile, cut: Cut, files: ServerFiles, saved: Path) -> None:
+    """Renew the server's UUID, then cut its binary log. `saved` is the result of `save`. Raises NotCut.
 
     The UUID comes first, so that the server never reuses a removed GTID, even after a crash between the two steps."""
     try:
+        clearance = erasing.clear(cut.gtids, elsewhere=gtids_in(saved))
         renew_uuid(files)
-        binlog.truncate(cut.offset)
+        erasing.cut(binlog, clearance, cut.offset)
+    except erasing.OnlyCopy as error:
+        raise NotCut(NotCutReason.NOT_SAVED, f"{saved} is incomplete: {error}") from None
     except OSError as error:
         why = f"cannot delete auto.cnf or truncate {binlog.path} ({error})"
         raise NotCut(NotCutReason.NOT_WRITABLE, why) from None

@@ -53,6 +53,7 @@ _HARMLESS: Final = frozenset(
         IssueCode.UNFIT,
         IssueCode.NOT_IN_SYNC_SET,
         IssueCode.ROWS_MISSING,
+        IssueCode.DATA_KEPT,
         IssueCode.WRITES_UNPROTECTED,
     }
 )

@@ -22,6 +22,7 @@ HARMLESS: Final = frozenset(
         IssueCode.CERTIFICATE_EXPIRES,
         IssueCode.MYSQLD_CERTIFICATE,
         IssueCode.ROWS_MISSING,
+        IssueCode.DATA_KEPT,
         IssueCode.SINGLE_POINT_OF_FAILURE,
     }
 )

@@ -159,6 +159,15 @@ class KeepAccounts(Action, frozen=True):
     locked: tuple[str, ...] = ()  # the accounts of these members are locked from the start (rule R6)
 
 
+class RepairAccounts(Action, frozen=True):
+    """Give raftctl's accounts their passwords, privileges and limits again, because a rehearsal was refused (rule R17).
+
+    `members`: those whose replication accounts are also unlocked. `own`: repair the controller's account."""
+
+    members: tuple[str, ...]
+    own: bool = False
+
+
 class EnableWrites(Action, frozen=True):
     """Check that commits will wait for `acks` acknowledgements, then make mysqld writable.
 
@@ -182,7 +191,7 @@ class FlushPendingAcks(Action, frozen=True):
     An acknowledgement covers all earlier transactions. A replica that loses its connection between receiving and
     acknowledging a transaction never sends the missing acknowledgement.
 
-    In a MySQL group, the empty transaction tests whether the group works."""
+    It also tests whether the server can commit at all (rule R18)."""
 
 
 class DisableOfflineMode(Action, frozen=True):
@@ -292,6 +301,7 @@ OPENING = (  # the actions that allow writes, replication or acknowledgements
     JoinGroup,
     ForceGroup,
     CommitEmpty,
+    RepairAccounts,
 )
 
 GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and the log
@@ -320,6 +330,7 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     SourceOff: "turn off semi-sync as a source",
     LockAccounts: "lock or unlock replication accounts",
     KeepAccounts: "update the replication accounts",
+    RepairAccounts: "repair raftctl's accounts",
     EnableWrites: "make mysqld writable",
     FlushPendingAcks: "commit an empty transaction",
     CommitEmpty: "commit empty transactions for harmless errant ones",

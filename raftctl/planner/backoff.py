@@ -29,6 +29,7 @@ _WAITING: Final = (
     do.DisconnectReaders,
     do.EndTransactions,
     do.UnlockAccounts,
+    do.RepairAccounts,
 )
 _CLOSING: Final = (
     do.Fence,

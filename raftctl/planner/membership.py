@@ -14,6 +14,7 @@ from typing import Protocol
 
 import msgspec
 
+from raftctl.cluster.accepted_loss import accepts_rebuild, rebuild_acceptance
 from raftctl.cluster.commands import (
     AddMember,
     Admit,
@@ -24,6 +25,7 @@ from raftctl.cluster.commands import (
     CompleteJoin,
     CompleteRebuild,
     CompleteRetirement,
+    Record,
     RemoveMember,
     SetMember,
 )
@@ -36,7 +38,7 @@ from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
 
-Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | Admit | SetMember
+Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | Admit | SetMember | Record
 Step = BeginSwitchover | RemoveMember | CompleteJoin | CompleteRebuild | CompleteRetirement
 
 
@@ -189,7 +191,7 @@ class Membership:
 
     def request_rebuild(
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
-    ) -> BeginRebuild | list[Refusal]:
+    ) -> BeginRebuild | Record | list[Refusal]:
         """Replace a member's data with a CLONE of the primary's."""
         if refusal := not_steady(state) or unknown_member(state, name):
             return [refusal]
@@ -200,6 +202,8 @@ class Membership:
             return [
                 Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary, and only a replica can be rebuilt", name, hint)
             ]
+        if name in state.rebuilds and not accepts_rebuild(state, name):  # it may wait for this (rule R15)
+            return rebuild_acceptance(state, name, by=by)
         if name == state.leaving or name in state.rebuilds:
             what = "rebuilt" if name in state.rebuilds else "removed"
             return [Refusal(Reason.ALREADY_UNDER_WAY, f"{name} is being {what} already", name)]
@@ -246,9 +250,11 @@ class Membership:
                 return self._steps_of_joining(state, member)
             case BeginRemoval(member=name):
                 return self._steps_of_leaving(state, name)
-            case BeginRebuild(member=name):
+            case BeginRebuild(member=name) | Record(member=name):
                 leaves = (f"{name} leaves {self.circle}",) if name in state.sync_set else ()
-                clone = f"{name}'s data are replaced with a CLONE of {state.primary}'s"
+                clone = (
+                    f"{name}'s data are replaced with a CLONE of {state.primary}'s; rows that only {name} has are lost"
+                )
                 is_data = name in state.data_members
                 returns = f"{name} joins {self.circle} again" if is_data else f"{name} follows {state.primary} again"
                 return (*leaves, clone, returns)

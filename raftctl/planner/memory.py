@@ -12,11 +12,12 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.durability import can_commit
-from raftctl.cluster.facts import STALLED_SECONDS, MemberReport, MySQLFacts, MySQLState
+from raftctl.cluster.facts import STALLED_SECONDS, MemberReport, MySQLFacts, MySQLState, PathFailure, Stall
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.planner import rehearsal
 from raftctl.planner.actions import (
     GOALS,
     Action,
@@ -29,12 +30,14 @@ from raftctl.planner.actions import (
     JoinGroup,
     LeaveGroup,
     Rebuild,
+    RepairAccounts,
     StartApplier,
 )
 from raftctl.planner.backoff import ActionBackoff, closes
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.harmless import Findings, amend, errant_for_old_leader
+from raftctl.planner.high_water import Held, HighWater, needs_purged, stranded
 from raftctl.planner.outside_acks import OutsideAcks
 from raftctl.planner.pace import RETRY_SECONDS, Pace
 from raftctl.planner.plans import LocalContext, LocalPlan
@@ -45,14 +48,13 @@ from raftctl.planner.stalls import (
     JoinBackoff,
     StalledCommits,
     closed_primary,
-    slow_group,
     stalled_applier,
-    stalled_group,
 )
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
 ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist
-DISK_WAITS_SECONDS: Final = 1.0  # a shorter wait for the disk may only mean that it is busy
+TEST_SECONDS: Final = 3.0  # the shortest time between two empty transactions that test the commit
+REPAIR_SECONDS: Final = 5.0  # the same for repairs of accounts
 _SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
@@ -96,6 +98,9 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     damage: str = ""
     saved: str = ""
     note: str = ""
+    stall: Stall | None = None
+    commit_is_slow: bool = False
+    failed_paths: dict[str, PathFailure] = {}
 
 
 class Memory:
@@ -109,6 +114,7 @@ class Memory:
         me: str,
         now: float,
         *,
+        held: Held = Held(),  # noqa: B008 (frozen)
         rules: Callable[[Engine], MysqldRules] = rules_for,
     ) -> None:
         self._me = me
@@ -122,14 +128,17 @@ class Memory:
         self._is_starting = False
         self._has_caught_up = False  # since the last probe
         self._accounts_at = self._epoch_at = now
-        self._opened_at = float("-inf")
+        self._opened_at = self._tested_at = self._repaired_at = float("-inf")
+        self.high_water = HighWater(held)
+        self.went_backwards = ""  # how, at the last probe
+        self.moved_at = now  # when something last moved on this mysqld
+        self._position: object = None
+        self._twin = ""
         self._pace = Pace()
         self._backoff = ActionBackoff()
         self._planned: tuple[Action, ...] = ()
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
-        self._slow_group = slow_group()
-        self._stalled_group = stalled_group()
         self._applier = stalled_applier()
         self._closed = closed_primary()
         self._applier_backoff = ApplierRetryBackoff()
@@ -143,7 +152,9 @@ class Memory:
 
         The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
         self.proofs = self.proofs.in_session(probe.session)
-        if known.forgot and (self._has_caught_up or not self.report.forgot):  # an fsync can fail while mysqld runs
+        known = self._with_own_findings(state, probe, known, now)
+        # An fsync can fail while mysqld runs.
+        if self.went_backwards or (known.forgot and (self._has_caught_up or not self.report.forgot)):
             self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
         self._has_caught_up = False
         if state.epoch != self.report.epoch:
@@ -157,18 +168,16 @@ class Memory:
             probe = msgspec.structs.replace(probe, observation=seen)
         for detector in (
             self._commits,
-            self._slow_group,
             self._closed,
             self._applier,
             self._applier_backoff,
             self._join_backoff,
         ):
             detector.note(seen, now)
-        self._stalled_group.note(seen if known.disk_waits_seconds < DISK_WAITS_SECONDS else None, now)
         self._backoff.note(state.version, now)
         if probe.state is MySQLState.DOWN or known.started_read_only:
             self._group.mysqld_starts()
-        context = self._group.observed(state, seen, self._context(state, known, now), now)
+        context = self._group.observed(state, seen, self._context(state, seen, known, now), now)
         plan, rules = LocalPlan(note=probe.error), self._rules(state.engine)
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
@@ -181,13 +190,54 @@ class Memory:
             is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
             if is_blocked and not any(map(closes, plan.actions)):
                 plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
+            plan = self._with_repair(state, plan, known, now)
         elif probe.state is MySQLState.UNRESPONSIVE:
             plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
         if seen is not None and not plan.actions:
             self._lock_wait = False  # no action needs the lock now
         self._planned = plan.actions
         self.report = self._make_report(state, probe, plan, context, known, now)
+        self._note_movement(seen, known, now)
         return plan
+
+    def _with_own_findings(
+        self, state: ClusterState, probe: ProbeResult, known: Circumstances, now: float
+    ) -> Circumstances:
+        """Add to `known` whether mysqld has gone backwards (rule R16), and whether it has another member's identity."""
+        seen, self.went_backwards = probe.observation, ""
+        if known.incomplete or known.unverified:
+            self.high_water.replaced()
+        elif seen is not None:
+            self.went_backwards = self.high_water.note(state, self._me, probe.session, seen, now)
+        if self.high_water.held.forgot and not known.forgot:
+            known = msgspec.structs.replace(known, forgot=True)
+        self._twin = rehearsal.twin(state, self._me, seen or self.report.observation, known.reports)
+        if self._twin:
+            known = msgspec.structs.replace(known, fitness=msgspec.structs.replace(known.fitness, unfit=self._twin))
+        return known
+
+    def _with_repair(self, state: ClusterState, plan: LocalPlan, known: Circumstances, now: float) -> LocalPlan:
+        if not known.confirmed or now - self._repaired_at < REPAIR_SECONDS or any(map(closes, plan.actions)):
+            return plan
+        repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
+        if repair is None:
+            return plan
+        # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
+        return msgspec.structs.replace(plan, actions=(repair, *plan.actions) if repair.own else (*plan.actions, repair))
+
+    def _note_movement(self, seen: MySQLObservation | None, known: Circumstances, now: float) -> None:
+        """One long transaction of the applier counts as movement, and so do the bytes of a CLONE."""
+        mysql = self.report.mysql
+        position = (
+            self.report.version,
+            mysql and mysql.state,
+            known.note,
+            seen and seen.holds,
+            seen and seen.gtid_executed,
+        )
+        is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned) and known.stall is None
+        if position != self._position or is_applying:
+            self._position, self.moved_at = position, now
 
     def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
         """Return the action that stops an unresponsive local mysqld, or () to keep waiting.
@@ -205,14 +255,18 @@ class Memory:
         must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)
         return (LeaveGroup(kill=True),) if known.confirmed and must_end else ()
 
-    def _context(self, state: ClusterState, known: Circumstances, now: float) -> LocalContext:
+    def _context(
+        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> LocalContext:
         before = self.report.mysql.observation if self.report.mysql is not None else None
+        group = seen.group if seen else None
         return LocalContext(
             confirmed=known.confirmed,
             lease_valid=known.lease_valid,
             proofs=self.proofs.in_epoch(state.epoch),
-            commits_stalled=self._commits.is_due(now) or self._slow_group.is_due(now),
-            group_stalled=self._stalled_group.is_due(now),
+            commits_stalled=self._commits.is_due(now),
+            stall=known.stall,
+            tests_commit=known.commit_is_slow and now - self._tested_at >= TEST_SECONDS,
             replica_connected=self._commits.replica_connected,
             outside_acks=self.outside_acks.extra,
             outsiders_in_the_way=self.outside_acks.in_the_way,
@@ -233,6 +287,12 @@ class Memory:
             epoch_seconds=now - self._epoch_at,
             unsynced=known.unsynced,
             forgot=known.forgot,
+            lost=self.high_water.held.lost,
+            has_twin=bool(self._twin),
+            needs_purged=bool(
+                seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
+            ),
+            is_hard_to_reach=group is not None and bool(rehearsal.lasting_failures(state, known.reports, self._me)),
         )
 
     def _make_report(
@@ -263,6 +323,8 @@ class Memory:
             fitness=known.fitness,
             unsynced=known.unsynced,
             forgot=known.forgot,
+            lost=self.high_water.held.lost,
+            failed_paths=known.failed_paths,
         )
 
     def _note(self, plan: LocalPlan, known: Circumstances) -> str:
@@ -278,7 +340,10 @@ class Memory:
         if seen is None:
             word = probe.state or (before.state if before else MySQLState.UNKNOWN)
             facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
-            return msgspec.structs.replace(facts, harmless=self.report.harmless)  # it belongs to `last`
+            # These belong to `last`.
+            return msgspec.structs.replace(
+                facts, harmless=self.report.harmless, stranded=self._stranded(state, last, known)
+            )
         errant = known.errant if state.primary != self._me else GTIDSet()
         unrepaired = errant_for_old_leader(state, self._me, known.findings.harmless, known.reports)
         return MySQLFacts(
@@ -295,7 +360,14 @@ class Memory:
             saved=known.saved,
             commits_wait_seconds=self._commits.seconds,
             keeps_failing=bool(self._backoff.trouble(plan.note)),
+            stranded=self._stranded(state, seen, known),
+            stall=known.stall,
         )
+
+    def _stranded(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
+        if seen is None or seen.group is not None or self._me != (state.primary or state.previous_primary):
+            return GTIDSet()  # a MySQL group refuses SET GLOBAL gtid_purged
+        return stranded(state, self._me, seen, known.reports) - known.findings.harmless
 
     def _error(self, plan: LocalPlan) -> str:
         waits = any(isinstance(action, Rebuild) for action in plan.actions)  # a failed rebuild may wait for an operator
@@ -342,6 +414,11 @@ class Memory:
     def begins(self, action: Action, now: float) -> None:
         """Record that `action` starts now."""
         self._backoff.begins(action, now)
+        self.high_water.begins(action)
+        if isinstance(action, FlushPendingAcks):
+            self._tested_at = now
+        if isinstance(action, RepairAccounts):
+            self._repaired_at = now
         if isinstance(action, StartApplier):
             self._applier_backoff.tried(now)
         if isinstance(action, JoinGroup):
@@ -357,10 +434,11 @@ class Memory:
         self._backoff.ends(action, None)
         self.proofs = self.proofs.done(action, epoch, answer)
         self._group.done(action)
-        self._has_caught_up |= isinstance(action, CaughtUp)
+        if isinstance(action, CaughtUp):
+            self._has_caught_up = True
+            self.high_water.caught_up()
         if isinstance(action, FlushPendingAcks):
             self._commits.acks_flushed(now)
-            self._slow_group.acks_flushed(now)
         if isinstance(action, EnableWrites):
             self._opened_at = now
 

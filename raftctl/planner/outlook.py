@@ -8,13 +8,14 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, Outlook
+from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MemberReport, MySQLState, Outlook
 from raftctl.cluster.group import members_needed
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, MemberRole
 from raftctl.planner.engines import rules_for
 from raftctl.planner.explanation import acknowledges, is_applying, why_not_ready
+from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView, Seen, receives
 
 replace = msgspec.structs.replace
@@ -30,7 +31,7 @@ def outlook(state: ClusterState, view: ClusterView) -> Outlook:
     if primary is None:
         return Outlook()
     at_risk = _at_risk(state, view, primary)
-    if not primary.writable:
+    if not primary.writable or (report and report.stall and report.stall.seconds >= STALLED_SECONDS):
         return Outlook(transactions_at_risk=at_risk)
     rules = rules_for(state.engine)
     # Without automatic failover, no fault of the primary is tolerated. That is the operator's choice, and no defect.
@@ -107,6 +108,8 @@ def _kinds(state: ClusterState, view: ClusterView) -> list[list[str]]:
     voters = view.voters or tuple(state.members)
     reports = {m: view.up(state, m) for m in rules_for(state.engine).successors(state, view) if m in voters}
     well = [m for m, report in reports.items() if report and acknowledges(state, report) and not why_not_ready(report)]
+    failed = {(m, source) for source in well for m in failures_in(state, view, source)}
+    well = [m for m in well if not any(m in path for path in failed)]
     votes = [m for m in state.members if m in voters and m not in state.data_members and view.report(state, m)]
     return [[state.primary], well, votes, *([m] for m in state.members if m not in (state.primary, *well, *votes))]
 
@@ -134,6 +137,8 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
 
     The members are observed at different moments, so under load the primary always seems to have more. That does not
     count while commits wait for replicas, and a member that can take over keeps up with the primary."""
+    if stranded := view.members[state.primary].report.stranded:
+        return stranded.count()
     successors = rules_for(state.engine).successors(state, view)
     safe = GTIDSet()
     for name in state.data_members:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import AnyCommand
+from raftctl.cluster.facts import Stall
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.planner.actions import Action
 from raftctl.planner.proofs import Proofs
@@ -36,8 +37,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     `confirmed`: since its last start, this controller has caught up once with a Raft leader that had a majority.
     `lease_valid`: this member has the leader's time-limited permission to accept writes (rule R7).
     `proofs`: facts about this mysqld that the controller has already verified, such as which accounts are locked.
-    `commits_stalled`: the same commits have been waiting for a while, for replicas or for the MySQL group.
-    `group_stalled`: on the primary of a MySQL group, even raftctl's empty test transaction hangs.
+    `commits_stalled`: the same commits have been waiting for replicas for a while.
+    `stall`: no write finishes on this primary. `tests_commit`: it is time to find out with an empty transaction.
     `replica_connected`: another replica that can acknowledge has connected while commits were waiting.
     `outside_acks`: how many acknowledgements a commit needs besides `state.source_acks`, because of outsiders.
     `outsiders_in_the_way`: the sessions of outsiders for which commits wait, although enough members have them.
@@ -55,13 +56,15 @@ class LocalContext(msgspec.Struct, frozen=True):
     `password_in_use`: replication uses the current password, and also the current CA file.
     `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing.
     `epoch_seconds`: how long this controller has known the present epoch.
-    `unsynced`, `forgot`: as in the member's report."""
+    `unsynced`, `forgot`, `lost`: as in the member's report.
+    `has_twin`: another member has this server's UUID or id, and keeps it."""
 
     confirmed: bool
     lease_valid: bool
     proofs: Proofs = Proofs()
     commits_stalled: bool = False
-    group_stalled: bool = False
+    stall: Stall | None = None
+    tests_commit: bool = False
     replica_connected: bool = False
     outside_acks: int = 0
     outsiders_in_the_way: tuple[int, ...] = ()
@@ -82,6 +85,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     epoch_seconds: float = 0.0
     unsynced: bool = False
     forgot: bool = False
+    lost: GTIDSet = GTIDSet()
+    has_twin: bool = False
 
     # Only in a MySQL group (`planner.group.memory`)
     group_error: str = ""  # the last error of a member that is not ONLINE
@@ -90,6 +95,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     writes_held: bool = False  # the primary is read-only because its group had too few members
     switchover_seconds: float = 0.0  # how long the change of primary has lasted
     plugin_hangs: bool = False  # START or STOP GROUP_REPLICATION does not end
+    needs_purged: bool = False  # no member has the binary logs that this one needs
+    is_hard_to_reach: bool = False  # too few members could get this one's binary log (rule R17)
 
 
 class LocalPlan(msgspec.Struct, frozen=True):

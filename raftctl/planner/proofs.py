@@ -22,6 +22,7 @@ from raftctl.planner.actions import (
     KeepAccounts,
     LeaveGroup,
     LockAccounts,
+    RepairAccounts,
     SetAcknowledging,
     StartApplier,
     StartReceiver,
@@ -83,6 +84,8 @@ class Proofs(msgspec.Struct, frozen=True):
                 return replace(self, locked=members)
             case KeepAccounts(member_list):
                 return replace(self, accounts=member_list, locked=None)  # verify again that the new accounts are locked
+            case RepairAccounts():
+                return replace(self, locked=None)
             case CheckAccounts() if answer:
                 return replace(self, accounts=None)  # accounts are missing: KeepAccounts creates them again
             case BecomeSource(acks):
@@ -93,7 +96,7 @@ class Proofs(msgspec.Struct, frozen=True):
     def failed(self, action: Action) -> Proofs:
         """Return a copy that omits the facts that are uncertain after `action` has failed."""
         match action:
-            case LockAccounts() | KeepAccounts() | UnlockAccounts():
+            case LockAccounts() | KeepAccounts() | UnlockAccounts() | RepairAccounts():
                 return replace(self, locked=None)
             case BecomeSource():
                 return replace(self, source_acks=None)

@@ -29,6 +29,8 @@ class Reason(enum.StrEnum):
     DAMAGED_DATA = "damaged-data"
     LACKS_REQUIRED = "lacks-required"
     MISSING_TRANSACTIONS = "missing-transactions"
+    WOULD_LOSE_WRITES = "would-lose-writes"
+    PATH_FAILS = "path-fails"
     NOT_FENCED = "not-fenced"
     TOO_FEW_FENCED = "too-few-fenced"
     TOO_FEW_REPLICAS = "too-few-replicas"

@@ -6,13 +6,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
+from typing import Final
 
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
+
+RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
+_NOTHING_COMMITTED: Final = (GTIDSet(), (0, 0))
 
 
 class _Kept(msgspec.Struct):
@@ -28,6 +33,7 @@ class _Kept(msgspec.Struct):
     fenced_since: float = 0.0
     started: float = 0.0  # when this process of the controller first reported
     brief_lives: int = 0
+    closed_since: float | None = None
 
 
 def _life(kept: _Kept | None, report: MemberReport, now: float, *, brief: float) -> tuple[float, int]:
@@ -45,6 +51,7 @@ class ReportBook:
     def __init__(self, now: float) -> None:
         self._kept: dict[str, _Kept] = {}
         self._executed: dict[str, deque[tuple[float, GTIDSet]]] = {}  # about one a second, the oldest first
+        self._committed: dict[str, tuple[GTIDSet, tuple[int, int]]] = {}
         self._listening_since = self._attended = now
 
     def add(self, report: MemberReport, state: ClusterState, now: float) -> None:
@@ -66,6 +73,24 @@ class ReportBook:
         self._kept[report.member] = _Kept(
             report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out, fenced_since, *life
         )
+        if kept and report.member == state.primary and report.epoch == kept.report.epoch == state.epoch:
+            self._note_primary(kept, report, state, now)
+
+    def _note_primary(self, kept: _Kept, report: MemberReport, state: ClusterState, now: float) -> None:
+        """Compare two reports of the primary in a row (rules R16, R18)."""
+        before, seen = kept.report.observation, report.observation
+        if before is None or seen is None or report.mysql is None or kept.report.mysql is None:
+            return
+        has_moved = seen.gtid_executed != before.gtid_executed
+        if report.mysql.state is MySQLState.JOINING and not has_moved:
+            self._kept[report.member].closed_since = now if kept.closed_since is None else kept.closed_since
+        # Crash recovery commits what nobody has acknowledged. The first commit after it vouches for all that.
+        is_open = report.mysql.state is kept.report.mysql.state is MySQLState.PRIMARY
+        if is_open and (has_moved or seen.uptime_seconds >= RECOVERED_SECONDS):
+            epoch = (state.incarnation, state.epoch)
+            most, its_epoch = self._committed.get(report.member, (GTIDSet(), epoch))
+            if its_epoch != epoch or most <= seen.gtid_executed:
+                self._committed[report.member] = seen.gtid_executed, epoch
 
     def _note_executed(self, report: MemberReport, now: float) -> None:
         if report.observation is not None:
@@ -80,12 +105,15 @@ class ReportBook:
         return marks[0][1] if marks and marks[-1][0] - marks[0][0] >= BEHIND_SECONDS else GTIDSet()
 
     def _shut_out_since(self, report: MemberReport, state: ClusterState, now: float) -> float | None:
-        """Return since when the member hears the primary's controller, but cannot connect to its working mysqld."""
+        """Return since when the member hears the primary's controller, but cannot replicate from its working mysqld."""
         primary, kept = self.latest(state.primary), self._kept.get(report.member)
         if primary is None or primary.mysql is None or primary.mysql.state is not MySQLState.PRIMARY:
             return None
         channel = report.observation.channel if report.observation else None
-        if channel is None or channel.source != state.members[state.primary].mysql or not channel.gets_no_answer:
+        is_trying = channel is not None and channel.receiver is ReceiverState.CONNECTING
+        if not (channel and is_trying and channel.source == state.members[state.primary].mysql):
+            return None
+        if report.member in (*state.locked, *primary.locked):
             return None
         if not report.hears_primary or primary.unanswered_seconds >= state.settings.election_timeout:
             return None
@@ -146,8 +174,12 @@ class ReportBook:
                     first=kept.first,
                     earlier=kept.earlier,
                     executed_long_ago=self.executed_long_ago(name),
+                    committed=committed,
+                    committed_in=committed_in,
+                    closed_seconds=0.0 if kept.closed_since is None else kept.at - kept.closed_since,
                 )
                 for name, kept in self._kept.items()
+                for committed, committed_in in [self._committed.get(name, _NOTHING_COMMITTED)]
             },
             listening_seconds=now - self._listening_since,
             version_seconds=now - version_since,
@@ -181,6 +213,9 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.unfit,
         report.unsynced,
         report.forgot,
+        report.failed_paths,
+        mysql.stranded,
+        mysql.stall is None,
         mysql.state,
         mysql.errant,
         mysql.harmless,

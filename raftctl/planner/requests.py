@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, Undrain
+from raftctl.cluster.accepted_loss import failover_acceptance
+from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, Record, Undrain
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
@@ -17,11 +18,12 @@ from raftctl.cluster.request_bodies import (
     SwitchoverRequest,
     UndrainRequest,
 )
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner import drain
 from raftctl.planner.engines import rules_for
+from raftctl.planner.high_water import accepting_loss, missing_text
 from raftctl.planner.membership import Membership, Requested
-from raftctl.planner.refusal import Refusal
+from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.versions import too_old_for
 from raftctl.planner.view import ClusterView
 
@@ -32,19 +34,21 @@ class RequestPlan(msgspec.Struct, frozen=True):
     """How the leader carries out a request.
 
     `command`: the log command to propose, None if there is nothing to do. `steps`: the plan in words. `target`: the
-    member that changes or takes over."""
+    member that changes or takes over. `acceptance`: the entry to propose after the command."""
 
     command: Requested | BeginSwitchover | BeginFailover | DrainMember | Undrain | None
     steps: tuple[str, ...]
     target: str = ""
+    acceptance: Record | None = None
 
 
 def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest) -> RequestPlan | list[Refusal]:
     """Return how the leader carries out `request`, or why it refuses."""
     rules = rules_for(state.engine)
-    if isinstance(request, SwitchoverRequest | FailoverRequest):
-        plan = rules.request_switchover if isinstance(request, SwitchoverRequest) else rules.request_failover
-        change = plan(state, view, target=request.target or "", by=request.by)
+    if isinstance(request, FailoverRequest):
+        return _plan_failover(state, view, request)
+    if isinstance(request, SwitchoverRequest):
+        change = rules.request_switchover(state, view, target=request.target or "", by=request.by)
         if isinstance(change, list):
             return change
         return RequestPlan(change, rules.steps_of_change(state, change), change.target)
@@ -55,6 +59,25 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
         return command or RequestPlan(None, (NOTHING_TO_DO,))
     name = request.member.name if isinstance(request, AddRequest) else request.name
     return RequestPlan(command, rules.membership_rules.steps(state, command), name)
+
+
+def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequest) -> RequestPlan | list[Refusal]:
+    rules, accepts, by = rules_for(state.engine), request.accept_data_loss, request.by
+    trusted = accepting_loss(view) if accepts else view
+    known = missing_text(state, view, [r for m in state.data_members if (r := view.up(state, m))])
+    loss = "acknowledged writes may be lost" + (f": {known}" if known else "")
+    if state.phase is Phase.FAILOVER:
+        verdict = rules.decide(state, trusted)
+        if accepts and verdict.command is not None:
+            return RequestPlan(failover_acceptance(state.epoch, by=by, why=loss), (loss, "the failover goes on"))
+        return [Refusal(Reason.CHANGE_UNDER_WAY, "a failover is in progress"), *verdict.refusals]
+    change = rules.request_failover(state, trusted, target=request.target or "", by=by, accepts_loss=accepts)
+    if isinstance(change, list):
+        return change
+    steps = rules.steps_of_change(state, change)
+    if not accepts or isinstance(change, BeginSwitchover):
+        return RequestPlan(change, steps, change.target)
+    return RequestPlan(change, (loss, *steps), change.target, failover_acceptance(state.epoch + 1, by=by, why=loss))
 
 
 def plan_stop(state: ClusterState, view: ClusterView, by: str) -> RequestPlan | list[Refusal]:

@@ -16,8 +16,8 @@ APPLIER_REST_SECONDS: Final = 5.0  # the first pause before a stopped applier is
 APPLIER_REST_SECONDS_MAX: Final = 60.0
 JOIN_SECONDS: Final = 2.0  # the shortest time between two attempts to join a MySQL group
 JOIN_SECONDS_MAX: Final = 120.0
-SLOW_GROUP_SECONDS: Final = 3.0  # if commits wait this long, an empty transaction tests the group
-STALLED_GROUP_SECONDS: Final = 60.0  # a working group may stall almost this long while MySQL purges many binary logs
+STALL_SECONDS: Final = 20.0  # a primary on which no write finishes for this long has failed (rule R18)
+STALLED_GROUP_SECONDS: Final = 60.0  # the same for commits in a group, which also wait while others purge binary logs
 HANGING_SECONDS: Final = 30.0  # wait this long for a mysqld that does not answer: it may still serve clients
 CLOSED_SECONDS: Final = 5.0  # a new primary that has applied everything becomes writable within this time
 JOINED_SECONDS: Final = 10.0  # a member that has been online for this time has joined successfully
@@ -62,7 +62,7 @@ class NoProgress:
 
     def __init__(self, has_work: Callable[[MySQLObservation], bool], seconds: float) -> None:
         self._has_work = has_work
-        self._seconds = self._patience = seconds
+        self._seconds = seconds
         self._executed = GTIDSet()
         self._since: float | None = None
 
@@ -70,33 +70,15 @@ class NoProgress:
         if seen is None or not self._has_work(seen):
             self._since = None
         elif self._since is None or seen.gtid_executed != self._executed:
-            self._executed, self._since, self._patience = seen.gtid_executed, now, self._seconds
+            self._executed, self._since = seen.gtid_executed, now
 
     def is_due(self, now: float) -> bool:
-        return self._since is not None and now - self._since >= self._patience
-
-    def acks_flushed(self, now: float) -> None:
-        """Record an attempt to release stuck commits. Double the wait before the next attempt."""
-        if self._since is not None:
-            self._since, self._patience = now, min(2 * self._patience, FLUSH_AFTER_SECONDS_MAX)
+        return self._since is not None and now - self._since >= self._seconds
 
 
 def stalled_applier() -> NoProgress:
     """Detect an applier that has transactions to apply, but makes no progress."""
     return NoProgress(lambda seen: not seen.holds <= seen.gtid_executed, APPLIER_SECONDS)
-
-
-def slow_group() -> NoProgress:
-    """Detect that commits are waiting in a MySQL group, and no transaction completes."""
-    return NoProgress(lambda seen: seen.group is not None and seen.group.waiting_commits > 0, SLOW_GROUP_SECONDS)
-
-
-def stalled_group() -> NoProgress:
-    """Detect a group primary that looks healthy, but cannot commit an empty test transaction.
-
-    One cause is a stalled disk. Another is a MySQL fault: a joining member counts for the majority before it is
-    visible as a member. If it dies in that moment, and the primary was alone, commits wait for ever."""
-    return NoProgress(lambda seen: seen.group is not None and seen.group.waiting_probes > 0, STALLED_GROUP_SECONDS)
 
 
 def closed_primary() -> NoProgress:

@@ -14,7 +14,7 @@ from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal, paused_text
-from raftctl.planner.view import ClusterView, has_writes_to_save
+from raftctl.planner.view import ClusterView
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
 DRAINED_SECONDS = 5.0  # the same for a drained primary
@@ -73,12 +73,10 @@ def _repair(
         said = report.damage if report else ""
         if member.role is MemberRole.WITNESS or not said or name in (*state.rebuilds, state.leaving):
             continue
-        if has_writes_to_save(state, view, name):
-            continue
         decided = rules.request_rebuild(state, view, name, by="raftctl")
         if isinstance(decided, BeginRebuild):
             return msgspec.structs.replace(decided, why=f"InnoDB reports damaged data: {said}")
-        refusals += decided
+        refusals += decided if isinstance(decided, list) else []
     return refusals or None
 
 

@@ -33,7 +33,9 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `first`: the first report after the last change in `report.version`, `report.locked` or `report.source_acks`.
         It tells which transactions the member had at that moment.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet.
-    `executed_long_ago`: what its mysqld had executed at least BEHIND_SECONDS ago."""
+    `executed_long_ago`: what its mysqld had executed at least BEHIND_SECONDS ago.
+    `committed`: the most that it has committed as the primary, in the incarnation and epoch `committed_in`.
+    `closed_seconds`: how long it has been a primary that neither accepts writes nor finishes a transaction."""
 
     report: MemberReport
     age: float
@@ -46,6 +48,9 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     first: MemberReport | None = None
     earlier: MemberReport | None = None
     executed_long_ago: GTIDSet = GTIDSet()
+    committed: GTIDSet = GTIDSet()
+    committed_in: tuple[int, int] = (0, 0)
+    closed_seconds: float = 0.0
 
 
 def proof(report: MemberReport) -> tuple[object, ...]:
@@ -105,18 +110,6 @@ class ClusterView(msgspec.Struct, frozen=True):
     def silent(self, state: ClusterState, member: str) -> bool:
         """Whether no report from `member` has arrived for `silence_deadline` seconds."""
         return self.report(state, member) is None and self.listening_seconds >= state.settings.silence_deadline
-
-
-def has_writes_to_save(state: ClusterState, view: ClusterView, name: str) -> bool:
-    """Whether the member may hold acknowledged writes that the primary lacks.
-
-    If so, the leader must not order a rebuild (BeginRebuild), because that would delete these writes. The leader waits
-    instead. The member will save the writes to a file and then rebuild itself."""
-    report, primary = view.up(state, name), view.up(state, state.primary)
-    if report is None or not state.may_lack_writes or receives(state, report):
-        return False
-    seen = primary.observation if primary else None
-    return seen is None or not report.on_disk <= seen.gtid_owned | seen.holds
 
 
 def disk_stall(report: MemberReport | None) -> str:

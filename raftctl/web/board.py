@@ -156,7 +156,7 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
         wording.notices,
         wording.mixed_versions,
         wording.pending_restarts,
-        wording.saved_transactions,
+        wording.kept_data,
     )
     return Shown(
         age_seconds=age_seconds,

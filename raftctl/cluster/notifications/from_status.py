@@ -41,7 +41,9 @@ URGENT: Final = frozenset(
 )
 _PLANNED: Final = frozenset({IssueCode.LEAVING, IssueCode.NOT_A_VOTER, IssueCode.JOINING, IssueCode.REBUILDING})
 _IN_THE_HISTORY: Final = frozenset({IssueCode.CHANGE_UNDER_WAY, IssueCode.DATA_DAMAGED})
-_STOP_WRITES: Final = frozenset({IssueCode.NO_PRIMARY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.ACKS_SHORT})
+_STOP_WRITES: Final = frozenset(
+    {IssueCode.NO_PRIMARY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.ACKS_SHORT, IssueCode.WRITES_STALLED}
+)
 _BEGUN: Final[Mapping[str, str]] = {
     IssueCode.MEMBER_UNREACHABLE: "{member} is unreachable",
     IssueCode.NO_QUORUM: "quorum lost",
@@ -49,6 +51,7 @@ _BEGUN: Final[Mapping[str, str]] = {
     IssueCode.PRIMARY_NOT_WRITABLE: "the primary {member} is not writable",
     IssueCode.TWO_WRITABLE: "several members are writable",
     IssueCode.ACKS_SHORT: "writes wait for replicas",
+    IssueCode.WRITES_STALLED: "no write finishes on the primary {member}",
     IssueCode.HELD_BACK: "a change is held back",
     IssueCode.PAUSED: "automatic failover is paused",
     IssueCode.OUTSIDER_ACKNOWLEDGES: "{member}: an outsider uses semi-sync",
@@ -60,6 +63,7 @@ _ENDED: Final[Mapping[str, str]] = {
     IssueCode.PRIMARY_NOT_WRITABLE: "the primary is writable again",
     IssueCode.PRIMARY_UNREACHABLE: "the primary is reachable again",
     IssueCode.ACKS_SHORT: "writes no longer wait for replicas",
+    IssueCode.WRITES_STALLED: "writes finish again",
     IssueCode.NOT_IN_SYNC_SET: "{member} is back in the sync set",
     IssueCode.PAUSED: "automatic failover is resumed",
 }

@@ -165,6 +165,8 @@ class Api:
     # --- reads -----------------------------------------------------------------------------------------
 
     async def member(self, _: web.Request) -> web.Response:
+        if self._node.reconciler is not None:
+            self._node.reconciler.rehearsals.asked()
         return _json(self._node.facts())
 
     async def status(self, _: web.Request) -> web.Response:

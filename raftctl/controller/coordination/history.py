@@ -40,6 +40,8 @@ _ABOUT_REMOVED_DATA: Final = frozenset(
     {
         Event.ERRANT_SAVED,
         Event.ERRANT_NOT_SAVED,
+        Event.DATA_KEPT,
+        Event.KEPT_DATA_REMOVED,
         Event.UNACKNOWLEDGED_REMOVED,
         Event.TABLES_EMPTIED,
         Event.XA_DISCARDED,

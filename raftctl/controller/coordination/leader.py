@@ -57,6 +57,7 @@ _FOR_HISTORY: Final = frozenset(
         Reason.PRIMARY_ALONE,
         Reason.TOO_FEW_REPLICAS,
         Reason.LACKS_REQUIRED,
+        Reason.WOULD_LOSE_WRITES,
         Reason.APPLIER_STOPPED,
     }
 )
@@ -283,7 +284,10 @@ class Leader:
             return refused(plan)
         if dry_run or plan.command is None:
             return OperationResult(applied=False, plan=plan.steps, target=plan.target)
-        return msgspec.structs.replace(await self.commit(plan.command), target=plan.target)
+        result = await self.commit(plan.command)
+        if result.applied and plan.acceptance is not None:
+            await self.commit(plan.acceptance)
+        return msgspec.structs.replace(result, target=plan.target)
 
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` directly to the Raft log. Raises NotLeader, ProposalLost, TimeoutError."""

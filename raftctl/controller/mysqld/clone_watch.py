@@ -101,6 +101,10 @@ class CloneWatch:
         """Delay the next attempt, longer each time."""
         self.not_before = now + min(RETRY_SECONDS * 2 ** min(self._attempts - 1, 16), RETRY_SECONDS_MAX)
 
+    def postponed(self) -> None:
+        """Record that this attempt has only prepared the next one, which need not wait."""
+        self.not_before = 0.0 if self._attempts == 1 else self.not_before
+
     def sending(self, before: str) -> None:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
 

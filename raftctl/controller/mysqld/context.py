@@ -33,6 +33,7 @@ class MysqldContext:
     password: Callable[[str, str], Secret]
     held_by: Callable[..., Awaitable[GTIDSet]]
     reports: Callable[[], Mapping[str, MemberReport]] = dict  # each member's latest
+    hears: Callable[[str], bool] = lambda _: False  # whether that member's reports arrive
     leader: Callable[[], str] = str  # the Raft leader, "" if none is known
     cluster_id: str = ""  # never the same for two clusters
     clock: Callable[[], float] = time.monotonic

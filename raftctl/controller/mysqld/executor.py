@@ -16,6 +16,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
+from raftctl.controller.mysqld.keeper import Keeper
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, authority_name
 from raftctl.controller.mysqld.unsynced import UnsyncedRelayLog
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -35,8 +36,9 @@ from raftctl.mysql import (
     semisync,
     variables,
 )
-from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.client import Connection, at_admin_port, connect
 from raftctl.mysql.clone import AfterClone
+from raftctl.mysql.erasing import Clearance
 from raftctl.mysql.errors import LockWaitTimeout, NotVerified, StatementTimeout
 from raftctl.mysql.harmless import commit_empty
 from raftctl.mysql.observe import observe
@@ -44,6 +46,7 @@ from raftctl.mysql.profile import EngineProfile, profile_for
 from raftctl.mysql.replication import Source
 from raftctl.mysql.saved import Saved, save_transactions, saved_in
 from raftctl.mysql.sessions import WATCHER, end_own_sessions, kill
+from raftctl.mysql.users import ADMIN_USER
 from raftctl.planner import actions as do
 from raftctl.planner.proofs import Answer
 from raftctl.secret import Secret
@@ -107,12 +110,15 @@ class ActionExecutor:
     def carry_out(self, action: do.Action, epoch: int = 0) -> Answer:
         """Run `action` and verify its effect. Raises MySQLError, HostError.
 
-        Do not pass AskPrimary or Fence. For LeaveGroup, pass the cluster's `epoch` from the time of planning."""
+        Do not pass AskPrimary, Fence, Rebuild or DiscardRelayLog. For LeaveGroup, pass the cluster's `epoch` from the
+        time of planning."""
         match action:
             case do.FlushPendingAcks():
                 self._flush_pending_acks()
             case do.CommitEmpty():
                 self._commit_empty(action)
+            case do.RepairAccounts():
+                self._repair_accounts(action)
             case do.LeaveGroup(kill=True):  # without _open(): mysqld may not accept connections
                 self._kill(epoch)
             case _ if type(action) in _FREEING:
@@ -136,9 +142,6 @@ class ActionExecutor:
                 return None if replication.wait_applied(conn, left, timeout=APPLY_SLICE_SECONDS) else left
             case do.ForgetSource():
                 replication.forget_source(conn, timeout=seconds)
-            case do.DiscardRelayLog():
-                self._login.forget()  # RESET REPLICA also resets the heartbeat period: a PointTo must follow
-                replication.discard_relay_log(conn, timeout=seconds)
             case do.SyncRelayLog(each_event):
                 (self.unsynced.end if each_event else self.unsynced.begin)(conn, timeout=seconds)
             case do.CaughtUp():
@@ -150,8 +153,6 @@ class ActionExecutor:
                 point = replication.point_receiver_to if keeps_relay_log else replication.point_to
                 point(conn, source, timeout=seconds)
                 self._login.remember(source.password.reveal(), source.authority)
-            case do.Rebuild():
-                self._rebuild(conn, self._source(action.donor))
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
             case _:
@@ -287,6 +288,26 @@ class ActionExecutor:
         accounts.keep_accounts(conn, passwords, locked=action.locked, privileges=privileges, timeout=STATEMENT_SECONDS)
         self._accounts.remember(*made)
 
+    def _repair_accounts(self, action: do.RepairAccounts) -> None:
+        if action.own:
+            self._repair_own_account()
+        members, privileges = self._context.members(), self._profile.replication_privileges
+        for name in (name for name in action.members if name in members):
+            accounts.repair_replication_account(self._open(), name, self._own_password(members[name]), privileges)
+            self._limits.forget()
+
+    def _repair_own_account(self) -> None:
+        """The administrative port has an account of its own. If that fails too, a session from before may be left."""
+        own = self._context.endpoint
+        password, privileges = self._context.password(ADMIN_USER, ""), self._profile.admin_privileges
+        if port := own.admin_port() if own.admin_port else 0:
+            aside = at_admin_port(own, port)
+            with contextlib.suppress(MySQLError), connect(aside, timeout=STATEMENT_SECONDS) as conn:
+                self._profile.prepare_session(conn)
+                accounts.create_admin(conn, password, privileges)
+                return
+        accounts.create_admin(self._open(), password, privileges)
+
     def _try_to_lift_limits(self, conn: Connection) -> None:
         """Wait only a second for a backup, which must not be ended for this. The next check tries again."""
         conn.timeout = ACCOUNTS_SECONDS + 1  # account changes wait for locks one second less
@@ -306,15 +327,28 @@ class ActionExecutor:
             accounts.lift_limits(conn, restricted=restricted, privileges=privileges, timeout=ACCOUNTS_SECONDS)
             self._limits.remember(*done)
 
-    # --- rebuild ---------------------------------------------------------------------------------------
+    # --- erasing (rule R15) ----------------------------------------------------------------------------
 
-    def executed(self) -> GTIDSet:
-        """Return the GTIDs of all transactions that this mysqld has. Raises MySQLError.
+    def discard_relay_log(self, held: GTIDSet, keeper: Keeper) -> None:
+        """Delete the relay log. First keep a copy, unless the primary, which has `held`, is known to have all of it."""
+        conn, state = self._open(), self._context.log.state
+        channel = observe(conn).channel
+        replication.end_replication(conn, timeout=STATEMENT_SECONDS)
+        alone = replication.unapplied(conn) - held
+        # After `force-members`, acknowledged writes may lie behind a tear, where MySQL does not see them.
+        if alone or (state.may_lack_writes and channel and channel.is_torn):
+            why = f"the relay log, with {alone.count() or 'perhaps'} transactions that {state.primary} lacks"
+            keeper.keep_relay_log(conn, why, is_missed=bool(alone) and state.may_lack_writes)
+        self._login.forget()  # RESET REPLICA also resets the heartbeat period: a PointTo must follow
+        replication.discard_relay_log(conn, held | alone, timeout=STATEMENT_SECONDS)
+
+    def executed(self) -> tuple[GTIDSet, GTIDSet]:
+        """Return the GTIDs of all transactions that this mysqld has, and `gtid_purged`. Raises MySQLError.
 
         In Group Replication, received but unapplied transactions count too: they might be acknowledged writes."""
         conn = self._open()
-        holds, view = observe(conn).holds, self._profile.read_group(conn)
-        return holds if view is None else holds | view.gtid_received
+        seen, view = observe(conn), self._profile.read_group(conn)
+        return seen.holds if view is None else seen.holds | view.gtid_received, seen.gtid_purged
 
     def foreign(self) -> GTIDSet:
         """Return the transactions that this mysqld got in a second MySQL group. Raises MySQLError."""
@@ -333,15 +367,15 @@ class ActionExecutor:
         origin = self.group_record.second_group
         return save_transactions(files, lost, directory / pre_start_protocol.SAVED, second_group=origin)
 
-    def _rebuild(self, conn: Connection, donor: Source) -> None:
+    def rebuild(self, donor: str, clearance: Clearance) -> None:
         """Clone `donor`. The next pre-start check gives this server a new UUID."""
-        directory = self._context.directory
+        conn, source, directory = self._open(), self._source(donor), self._context.directory
         was_complete = clone_mark.load(directory) is None
         self._cloning(clone.last_clone(conn))
         new_uuid = directory / pre_start_protocol.NEW_UUID
         new_uuid.touch()
         try:
-            after = clone.clone_from(conn, donor, timeout=CLONE_SECONDS)
+            after = clone.clone_from(conn, source, clearance, timeout=CLONE_SECONDS)
         except StatementTimeout:  # MySQL continues the CLONE, so do not clean up
             raise
         except MySQLError as error:

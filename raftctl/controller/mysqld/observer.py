@@ -19,7 +19,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.readers import Reader
 from raftctl.errors import MySQLError
 from raftctl.hosts.dying_process import is_dying, watch_threads
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.client import Connection, Endpoint, connect, connect_aside
 from raftctl.mysql.clone import CloneProgress, clone_progress
 from raftctl.mysql.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.files import ServerFiles, server_files
@@ -42,7 +42,9 @@ class Observer:
 
     mysqld counts as unresponsive after `patience()` seconds without an answer (at least PATIENCE_SECONDS_MIN). If
     `with_group()` is true, a probe also reads the state of Group Replication. The observer can log in even if
-    `max_connections` is used up, because its account has CONNECTION_ADMIN."""
+    `max_connections` is used up, because its account has CONNECTION_ADMIN.
+
+    It uses the administrative port. After a timeout it tries the unix socket, and so on in turns."""
 
     endpoint: Endpoint
     patience: Callable[[], float]
@@ -52,6 +54,8 @@ class Observer:
     def __post_init__(self) -> None:
         self._conn: Connection | None = None
         self._session = 0
+        self._is_aside = True  # the next connection prefers the administrative port
+        self._may_move = False  # the open one began before that port was known
         self._purged = PurgedCache(self.clock)
         self._readers: tuple[Reader, ...] = ()
         self.files: ServerFiles | None = None  # the files of the mysqld that this observer last connected to
@@ -87,6 +91,7 @@ class Observer:
             seen = self._observe()
             self.clone = clone_progress(self._conn) if with_clone and self._conn is not None else None
         except (StatementTimeout, ConnectTimeout) as error:
+            self._is_aside = not self._is_aside
             return self._no_answer(str(error))
         except (ServerGone, ConnectionLost) as error:
             self._silent_since = None
@@ -96,7 +101,7 @@ class Observer:
             self._silent_since = None
             fix = "; `raftctl bootstrap` repairs raftctl's account" if isinstance(error, AccessDenied) else ""
             return ProbeResult(self._session, state=MySQLState.UNKNOWN, error=f"{error}{fix}")
-        self._silent_since = None
+        self._silent_since, self._is_aside = None, True
         return ProbeResult(self._session, observation=seen)
 
     def _observe(self) -> MySQLObservation:
@@ -104,6 +109,8 @@ class Observer:
             self._conn = self._connect()
         elif (pid := self._conn.server_pid()) and is_dying(pid):  # the connection is open, so the pid is still mysqld's
             raise ServerGone(f"{self.endpoint}: mysqld has died")
+        elif self._may_move:
+            self._move(self._conn)
         try:
             return self._look(self._conn)
         except ConnectionLost:
@@ -119,11 +126,26 @@ class Observer:
         seen = msgspec.structs.replace(seen, group=group, readers=self._readers)
         return seen if self.with_group() else with_by_hand(conn, seen)
 
-    def _connect(self) -> Connection:
+    def _open(self) -> Connection:
         timeout = GROUP_PROBE_SECONDS if self.with_group() else PROBE_SECONDS
-        conn = connect(self.endpoint, connect_timeout=PROBE_SECONDS, timeout=timeout)
+        dial = connect_aside if self._is_aside else connect
+        conn = dial(self.endpoint, connect_timeout=PROBE_SECONDS, timeout=timeout)
         if self.with_group():
             avoid_privilege_lock(conn)
+        return conn
+
+    def _move(self, old: Connection) -> None:
+        """Change to the administrative port of the same process. That is no new session."""
+        self._may_move = False
+        with contextlib.suppress(MySQLError):
+            new = self._open()
+            is_same = new.server_pid() == old.server_pid() and not old.has_hung_up()
+            self._conn, unused = (new, old) if is_same else (old, new)
+            unused.close()
+
+    def _connect(self) -> Connection:
+        conn = self._open()
+        self._may_move = self._is_aside and bool(conn.endpoint.unix_socket) and self.files is None
         self._session, self._readers = self._session + 1, ()
         self._purged = PurgedCache(self.clock)
         self.files = server_files(conn, timeout=PROBE_SECONDS) or self.files

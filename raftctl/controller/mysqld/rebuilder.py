@@ -5,6 +5,7 @@ This runs on the event loop. The statements run on the threads of ActionExecutor
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import logging
 from collections.abc import Callable
@@ -12,18 +13,23 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Final, TypeVar
 
+from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.clone_watch import BLOCKED_SECONDS, CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
+from raftctl.controller.mysqld.keeper import Keeper
 from raftctl.errors import HostError, MySQLError
+from raftctl.hosts.held_process import StillExiting
 from raftctl.mysql.binlog import BinlogError
 from raftctl.mysql.blockers import free_clone
 from raftctl.mysql.client import Connection, connect
 from raftctl.mysql.clone import CloneProgress, discard_prepared_xa
+from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
 from raftctl.mysql.errors import NotVerified
 from raftctl.planner import actions as do
 from raftctl.planner.memory import ProbeResult
@@ -33,6 +39,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _MIB: Final = 20  # bytes >> 20 are MiB
+_NO_ROOM: Final = 3873  # ER_CLONE_DISK_SPACE
 FREE_SECONDS: Final = 2.0  # for each statement that ends what blocks a CLONE
 STALL_STEP_SECONDS: Final = 10  # the note counts a stall in such steps, because each new note is reported at once
 
@@ -42,9 +49,12 @@ class Rebuilder:
     """Runs one CLONE at a time.
 
     The thread `acting` runs the CLONE. The thread `killing` can `kill` mysqld meanwhile. `verdict` says whether the
-    copied data are intact. `ended` is called after each attempt with the error, "" if there is none."""
+    copied data are intact. `ended` is called after each attempt with the error, "" if there is none.
+    `lost` returns the transactions that mysqld had executed and no longer has (rule R16)."""
 
     context: MysqldContext
+    keeper: Keeper
+    lost: Callable[[], GTIDSet]
     clone_watch: CloneWatch
     executor: ActionExecutor
     acting: Executor
@@ -81,15 +91,21 @@ class Rebuilder:
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure = ""
         try:
-            await self._save_lost(action.donor, epoch)
+            clearance = await self._clear(action.donor, epoch)
+            if clearance is None:
+                await self._restart_to_keep()
+                return
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
-            await asyncio.get_running_loop().run_in_executor(self.acting, self.executor.carry_out, action)
+            await self._act(self.executor.rebuild, action.donor, clearance)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
                 raise MySQLError(self._aborted)
         except (MySQLError, HostError, OSError) as error:
             failure = f"CLONE from {action.donor}: {error}"
             self.clone_watch.failed(self.context.clock())
             logger.warning("rebuild failed: %s", error)
+            if isinstance(error, MySQLError) and error.code == _NO_ROOM:
+                with contextlib.suppress(OSError):
+                    await self._act(self.keeper.clone_needs_room)
             if isinstance(error, NotVerified):
                 # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
                 await self.end_mysqld()
@@ -97,42 +113,75 @@ class Rebuilder:
             self.clone_watch.running = False
             self.ended(failure)
 
-    async def _save_lost(self, donor: str, epoch: int) -> None:
-        """Before a CLONE from `donor`, save the transactions that only this member has to a file.
+    async def _act(self, step: Callable[..., T], *arguments: object) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self.acting, step, *arguments)
 
-        Raises MySQLError in two cases, so that the CLONE does not start:
-        - The donor lacks transactions that the cluster must keep, or has not applied all that it received.
-        - Saving fails, and acknowledged writes could be lost. `raftctl member rebuild` accepts that loss."""
-        loop, history, me = asyncio.get_running_loop(), self.context.history, self.context.me
-        executed = await loop.run_in_executor(self.acting, self.executor.executed)
-        foreign = await loop.run_in_executor(self.acting, self.executor.foreign)  # the donor may have these GTIDs
+    async def _clear(self, donor: str, epoch: int) -> Clearance | None:
+        """Secure what only this member has before a CLONE from `donor` (rule R15).
+
+        Return None if mysqld must restart first, so that its data directory is copied. Raises MySQLError if the CLONE
+        must not start: the donor lacks or has not applied what the cluster must keep, or nothing can be secured."""
+        executed, purged = await self._act(self.executor.executed)
+        foreign = await self._act(self.executor.foreign)  # the donor may have these GTIDs
         held = await self.context.held_by(donor, for_clone=True)  # ask the donor last: it continues to write
-        if gone := self.context.log.state.required_gtids - held:
+        state, me = self.context.log.state, self.context.me
+        if gone := state.required_gtids - held:
             raise MySQLError(f"{donor} lacks {gone.count()} transactions that the cluster must keep")
-        lost = (executed - held) | foreign
-        if lost:  # the pre-start check or an earlier attempt may have saved them
-            lost -= await loop.run_in_executor(self.acting, self.executor.saved)
-        if not lost:
-            return
+        alone = (executed - held) | foreign
+        saved, why_not = await self._save(alone, donor, epoch)
+        covered = await self._act(self.keeper.covered)
+        unsaved = alone - saved - (covered or GTIDSet())
+        if self.clone_watch.is_marked or accepts_rebuild(state, me):  # an earlier CLONE was cleared, or a person asks
+            if unsaved:
+                self.context.history.add(Event.ERRANT_NOT_SAVED, f"{donor} lacks {unsaved}: {why_not}", epoch=epoch)
+            return clear(unsaved, accepted=True)
+        if not unsaved and covered is not None:
+            return clear(unsaved)
+        # After a reset, GTIDs say nothing about the rows.
+        is_precaution = not unsaved and not (self.lost() and executed)
+        why = "the data from before a rebuild. Rows that were written with sql_log_bin = 0 are only here"
+        if unsaved:
+            why = f"the data from before a rebuild, with {unsaved.count()} transactions that {donor} lacks: {unsaved}"
+        is_missed = bool(unsaved & purged or (unsaved and state.may_lack_writes))  # else nobody acknowledged them
         try:
-            saved = await loop.run_in_executor(self.acting, self.executor.save, lost)
-            count = saved.gtids.count()
-            why = f"{count} transactions that {donor} lacks; saved in {saved.path}"
-            detail: dict[str, str | int | float | bool] = {
-                "count": count,
-                "gtids": str(saved.gtids),
-                "saved": saved.path,
-            }
-            history.add(Event.ERRANT_SAVED, why, epoch=epoch, detail=detail)
-            if rest := lost - saved.gtids:
-                raise MySQLError(f"the binary logs no longer have {rest}")
-        except (MySQLError, OSError, BinlogError) as error:
-            why = f"{me} has transactions that {donor} lacks, and cannot save them before the rebuild: {error}"
-            state = self.context.log.state
-            if state.may_lack_writes and me not in (*state.rebuilds, *state.joining):
-                fix = f"To delete these transactions and rebuild anyway, run `raftctl member rebuild {me}`"
-                raise MySQLError(f"{why}. {fix}") from None
-            history.add(Event.ERRANT_NOT_SAVED, why, epoch=epoch)
+            keep = partial(self.keeper.request, executed, why, is_precaution=is_precaution, is_missed=is_missed)
+            await self._act(keep)
+        except (OSError, MySQLError) as error:
+            if is_precaution:
+                self.context.history.add(Event.DATA_NOT_KEPT, f"the data from before the rebuild: {error}", epoch=epoch)
+                return clear(unsaved)
+            what = f"transactions that {donor} lacks ({why_not})" if unsaved else "rows whose GTIDs were reset"
+            fix = f"Free some space. To erase them instead, run `raftctl member rebuild {me}`"
+            raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
+        self.context.history.add(Event.DATA_KEPT, f"{me} {self.keeper.note}", epoch=epoch)
+        return None
+
+    async def _save(self, alone: GTIDSet, donor: str, epoch: int) -> tuple[GTIDSet, str]:
+        """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""
+        before = await self._act(self.executor.saved) if alone else GTIDSet()  # by the pre-start check, for example
+        if alone <= before:
+            return before, ""
+        try:
+            saved = await self._act(self.executor.save, alone - before)
+        except (OSError, BinlogError) as error:
+            return before, str(error)
+        count = saved.gtids.count()
+        why = f"{count} transactions that {donor} lacks; saved in {saved.path}"
+        detail: dict[str, str | int | float | bool] = {"count": count, "gtids": str(saved.gtids), "saved": saved.path}
+        self.context.history.add(Event.ERRANT_SAVED, why, epoch=epoch, detail=detail)
+        self.keeper.poke()
+        return before | saved.gtids, "the binary logs do not have them"
+
+    async def _restart_to_keep(self) -> None:
+        """Kill mysqld, so that the pre-start check copies its data. The rebuild is then planned again."""
+        try:
+            await asyncio.get_running_loop().run_in_executor(self.killing, self.kill)
+        except StillExiting:
+            pass
+        except HostError:
+            self.keeper.withdraw()
+            raise
+        self.clone_watch.postponed()
 
     async def watch(
         self, probe: ProbeResult, clone: CloneProgress | None, state: ClusterState, *, confirmed: bool
@@ -146,6 +195,7 @@ class Rebuilder:
         uuid = probe.observation.server_uuid if probe.observation else ""
         copy = clone_watch.state(clone, sound=self.verdict(uuid, probe.session))
         if copy is Copy.COMPLETE:
+            self.keeper.cloned()
             clone_watch.completed()
             took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
             why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
@@ -198,7 +248,7 @@ class Rebuilder:
     def note(self, progress: CloneProgress | None) -> str:
         """Describe the progress of the CLONE in one line. Return "" if nothing is being copied."""
         if not self.running:
-            return ""
+            return self.keeper.note
         parts = []
         if progress is not None and progress.state == "In Progress":
             parts.append(progress.stage.lower())

@@ -20,6 +20,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase, ServerCertificate
 from raftctl.controller.fencing import FencingEscalation
+from raftctl.controller.mysqld import held_file
 from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.corruption import CorruptionWatch
@@ -31,8 +32,11 @@ from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.first_write import record_first_write
 from raftctl.controller.mysqld.fitness import FitnessWatch
 from raftctl.controller.mysqld.harmless import HarmlessWatch
+from raftctl.controller.mysqld.keeper import Keeper
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
+from raftctl.controller.mysqld.progress import ProgressWatch
 from raftctl.controller.mysqld.rebuilder import Rebuilder
+from raftctl.controller.mysqld.rehearsals import Rehearsals
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, CertificateWatch
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
@@ -100,7 +104,7 @@ class MysqldReconciler:
         self._disk = DiskWatch(clock=context.clock)
         self._disk_waits = 0.0
         self._last = ProbeResult(0, state=MySQLState.UNKNOWN)
-        self._memory = Memory(context.me, context.clock())
+        self._memory = Memory(context.me, context.clock(), held=held_file.load(context.directory))
         self._running: do.Action | None = None
         self._opened_epoch: int | None = None  # until a probe has a result
 
@@ -143,8 +147,15 @@ class MysqldReconciler:
         )
         self.corruption = CorruptionWatch(context, session=lambda: self._last.session, on_change=self.poke)
         self.fitness = FitnessWatch(context, on_change=self.poke)
+        self.rehearsals = Rehearsals(context, report=lambda: self._memory.report, on_change=self.poke)
+        self.progress = ProgressWatch(
+            context, seen=lambda: self.observation, files=lambda: self._observer.files, on_change=self.poke
+        )
+        self.keeper = Keeper(context)
         self._rebuilder = Rebuilder(
             context=context,
+            keeper=self.keeper,
+            lost=lambda: self._memory.report.lost,
             clone_watch=self._clone_watch,
             executor=self._executor,
             acting=self._acting,
@@ -170,6 +181,11 @@ class MysqldReconciler:
     def observation(self) -> MySQLObservation | None:
         """The result of the last probe. None if mysqld did not answer."""
         return self._last.observation
+
+    @property
+    def still_seconds(self) -> float:
+        """How long nothing has moved on mysqld. A copy of its data directory counts as movement."""
+        return 0.0 if self.keeper.note else round(self._context.clock() - self._memory.moved_at, 1)
 
     @property
     def may_be_writable(self) -> bool:
@@ -262,6 +278,9 @@ class MysqldReconciler:
     async def keep_relay_log_synced(self) -> None:
         await self._executor.unsynced.keep_synced(lambda: self._last.observation)
 
+    async def keep_held_saved(self) -> None:
+        await held_file.keep_saved(self._context.directory, lambda: self._memory.high_water.held)
+
     async def leave(self) -> None:
         """Before the controller stops: if mysqld has stopped, sync its relay log. The host may shut down next."""
         if not self._executor.unsynced.is_marked:
@@ -324,6 +343,9 @@ class MysqldReconciler:
             damage=self.corruption.of(probe.observation.server_uuid) if probe.observation else "",
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
+            stall=self.progress.stall,
+            commit_is_slow=self.progress.commit_is_slow,
+            failed_paths=self.rehearsals.failed,
         )
 
     def _may_be_open(self) -> bool:
@@ -344,6 +366,10 @@ class MysqldReconciler:
         self._last, before = probe, self._memory.report
         plan = self._memory.observed(state, probe, known, self._context.clock())
         report = self._memory.report
+        if self._memory.went_backwards:
+            logger.warning("%s", self._memory.went_backwards)
+            self._context.history.add(Event.WENT_BACKWARDS, self._memory.went_backwards)
+        self.keeper.observed(probe.observation, probe.session)
         self.harmless.poke()
         self.vip.observed()
         deaf_seconds = state.settings.deaf_seconds
@@ -386,14 +412,17 @@ class MysqldReconciler:
         return self._may_be_open() if isinstance(action, do.EnableWrites) else True
 
     async def _do(self, action: do.Action, state: ClusterState) -> bool:
-        memory, clock = self._memory, self._context.clock
+        memory, clock, loop = self._memory, self._context.clock, asyncio.get_running_loop()
         memory.begins(action, clock())
         self._running = action
         try:
             if isinstance(action, do.AskPrimary):
                 answer: Answer = await self._context.held_by(action.primary)
+            elif isinstance(action, do.DiscardRelayLog):
+                held, answer = await self._context.held_by(state.primary), None
+                await loop.run_in_executor(self._acting, self._executor.discard_relay_log, held, self.keeper)
+                self.keeper.poke()
             else:
-                loop = asyncio.get_running_loop()
                 answer = await loop.run_in_executor(self._acting, self._executor.carry_out, action, state.epoch)
         except (MySQLError, HostError, OSError) as error:
             before = memory.failure
@@ -501,7 +530,7 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
         case do.DiscardRelayLog():
             return Event.RELAY_LOG_DISCARDED, "it receives what it lacks from the primary"
         case do.CaughtUp():
-            return Event.CAUGHT_UP, "its host had lost power; it has all acknowledged writes again"
+            return Event.CAUGHT_UP, "it had lost power or data, and has all acknowledged writes again"
         case do.EnableWrites():
             return Event.OPENED, ""
         case do.KeepSettings():
@@ -512,6 +541,9 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
             return Event.OUTSIDER_DISCONNECTED, "commits waited for an outsider that did not acknowledge them"
         case do.CheckAccounts() if names:
             return Event.ACCOUNTS_MISSING, f"{names}: created again"
+        case do.RepairAccounts(members, own):
+            whose = ", ".join([*(["the controller"] if own else []), *members])
+            return Event.ACCOUNTS_REPAIRED, f"mysqld had refused the account of {whose} in a rehearsal"
         case do.HoldWrites():
             return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
         case do.UnlockAccounts() if names:

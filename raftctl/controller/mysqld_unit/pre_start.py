@@ -22,6 +22,7 @@ import msgspec
 from raftctl import untrusted_files
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.events import Event
+from raftctl.controller import kept_files
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start_protocol import (
     AddHistory,
@@ -50,7 +51,7 @@ _Ask = Callable[[Question], PreStartAnswer]
 
 
 class PreStartCheck:
-    """The check before one start of mysqld. It takes `seconds` at most."""
+    """The check before one start of mysqld. It takes `seconds` at most, unless it copies the data directory."""
 
     def __init__(self, directory: Path, *, seconds: float) -> None:
         self._directory = directory
@@ -78,6 +79,7 @@ class PreStartCheck:
 
     def _check(self, files: ServerFiles) -> None:
         with unacknowledged.held_down(files):
+            is_kept = self._keep(files)
             self._remove_persisted(files)
             self._remove_clone_leftovers(files)
             mark = self._directory / protocol.NEW_UUID
@@ -88,6 +90,8 @@ class PreStartCheck:
                 self._start("its data were replaced, so it gets a new server UUID")
             elif rebuilt:
                 self._start("a CLONE did not finish, so its data will be replaced again")
+            elif is_kept:
+                self._start("its data will be replaced")
             elif why := _nothing_to_remove(files):
                 self._start(why)
             else:
@@ -96,6 +100,17 @@ class PreStartCheck:
             unanswered = contextlib.suppress(OSError, EOFError, msgspec.DecodeError)
             with unanswered, _controller(self._directory, NOTICE_SECONDS) as ask:
                 ask(Starts(read_only=_starts_read_only(files)))
+
+    def _keep(self, files: ServerFiles) -> bool:
+        """Copy the data directory if the controller has asked for that (rule R15). Return whether it has."""
+        request = kept_files.load(self._directory / kept_files.REQUEST, kept_files.Request)
+        if request is None or request.error:
+            return False
+        self._print(f"waits: its data directory is copied to {request.copy.path}")
+        skip = self._directory / protocol.OPEN
+        kept_files.carry_out(self._directory, files, request, is_cancelled=skip.exists)
+        skip.unlink(missing_ok=True)
+        return True
 
     def _remove_persisted(self, files: ServerFiles) -> None:
         try:
@@ -158,7 +173,7 @@ class PreStartCheck:
                 saved = unacknowledged.save(binlog, cut, self._directory / protocol.SAVED)
                 if not isinstance(ask(MayCut(compared.epoch)), Start):
                     return
-                unacknowledged.apply(binlog, cut, files)
+                unacknowledged.apply(binlog, cut, files, saved)
         except unacknowledged.NotCut as error:
             if error.reason is unacknowledged.NotCutReason.NOTHING_LACKS:
                 self._start(str(error))

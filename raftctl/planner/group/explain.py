@@ -30,6 +30,7 @@ from raftctl.planner.group.requests import unfit
 from raftctl.planner.group.settings import member_weight
 from raftctl.planner.group.views import group_views, name_of
 from raftctl.planner.refusal import Refusal
+from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView
 
 replace = msgspec.structs.replace
@@ -146,6 +147,8 @@ def _taking_over(
         cause = "; ".join(["no member is online to take over", *(one.text for one in candidates if one.text)])
     elif refusal := unfit(state, view, primary) or why_not_ready(view.members[primary].report):
         cause = f"{primary} becomes the primary, but {refusal.text}"
+    elif failed := [text for m, text in failures_in(state, view, primary).items() if m not in lost]:
+        cause = f"{primary} becomes the primary, but {'; '.join(failed)}"
     else:
         return found
     return replace(found, serving=False, outcome=(*outcome, cause), cause=cause)

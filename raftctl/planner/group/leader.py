@@ -10,6 +10,7 @@ from itertools import takewhile
 
 import msgspec
 
+from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.commands import (
     AbortSwitchover,
     BeginFailover,
@@ -27,7 +28,7 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
-from raftctl.planner.group.membership import admit, let_go, membership_rules, rebuild_for_purged
+from raftctl.planner.group.membership import admit, let_go, membership_rules
 from raftctl.planner.group.views import (
     group_views,
     has_left,
@@ -37,8 +38,10 @@ from raftctl.planner.group.views import (
     unattended_seconds,
 )
 from raftctl.planner.harmless import dispensable
+from raftctl.planner.high_water import would_lose
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal, paused_text
+from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.stalls import HANGING_SECONDS
 from raftctl.planner.upkeep import keep_members, replace_primary
 from raftctl.planner.view import ClusterView, disk_stall
@@ -135,7 +138,7 @@ def _maintain(state: ClusterState, view: ClusterView, group: GroupView) -> Verdi
     if kept.command is not None:
         return kept
     admitted = next(filter(None, (admit(state, view, name) for name in state.locked)), None)
-    command = rebuild_for_purged(state, view) or admitted or let_go(state, view) or _lock_out_lost(state, view, group)
+    command = admitted or let_go(state, view) or _lock_out_lost(state, view, group)
     return msgspec.structs.replace(kept, command=command)
 
 
@@ -258,6 +261,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     complete = founders(state, held)
     if not complete:
         return _wait(Reason.MISSING_TRANSACTIONS, explain_diverged(state, held))
+    if not accepts_failover(state) and (loss := would_lose(state, view, list(left.values()))):
+        return Verdict(refusals=(loss,))
     up = [m for m in complete if view.up(state, m)]
     if not up:
         return _wait(Reason.MYSQLD_DOWN, explain_missing(state, view, complete))
@@ -270,7 +275,10 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
     most = max(_foreign_gtids(left[m]).count() for m in able)
     able = [m for m in able if _foreign_gtids(left[m]).count() == most]
-    avoided = {m: (m != state.target, m == failed, m in state.drains, m in behind) for m in able}
+    avoided = {
+        m: (m != state.target, m == failed, len(failures_in(state, view, m)), m in state.drains, m in behind)
+        for m in able
+    }
     founder = min(able, key=lambda m: (avoided[m], -state.members[m].priority, m))
     return Verdict(
         Promote(

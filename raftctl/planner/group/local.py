@@ -50,6 +50,7 @@ from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
 from raftctl.planner.semi_sync.housekeeping import check_accounts, keep_next_start, keep_settings
 from raftctl.planner.semi_sync.replica import DIVERGED
+from raftctl.planner.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s
@@ -129,7 +130,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
-    if context.group_stalled and (context.writes_held or not seen.read_only) and state.is_failover_automatic:
+    if _has_stalled(context) and (context.writes_held or not seen.read_only) and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
         return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
     # Leaving while another member is unreachable might cost the group its majority.
@@ -161,6 +162,17 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     return LocalPlan(actions + _upkeep(state, me, seen, context), note=note)
 
 
+def _has_stalled(context: LocalContext) -> bool:
+    """Whether no write has finished on this primary for too long (rule R18).
+
+    One cause is a fault of MySQL: a joining member counts for the majority before it is visible as a member. If it
+    dies in that moment, and the primary was alone, commits wait for ever."""
+    stall = context.stall
+    if stall is None or stall.is_on_purpose:
+        return False
+    return stall.seconds >= (STALLED_GROUP_SECONDS if stall.where == "commit" else STALL_SECONDS)
+
+
 def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """End what MySQL waits for before this server is read-only.
 
@@ -184,11 +196,12 @@ def _upkeep(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     actions = keep_settings(seen)
     if checks := check_accounts(state, context):
         actions += (*checks, _unlock(state))  # somebody may have locked one by hand
-    if context.commits_stalled and not group.waiting_probes:
+    if context.tests_commit:
         actions += (FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
     if not context.password_in_use:
         actions += (UseGroupAccount(),)
-    if wrong := wrong_settings(state, me, group, disk_stalled=context.disk_stalled and not group.is_primary):
+    is_avoided = (context.disk_stalled or context.is_hard_to_reach) and not group.is_primary
+    if wrong := wrong_settings(state, me, group, is_avoided=is_avoided):
         actions += (ChangeGroupSettings(wrong),)
     actions += _change_mode(state, me, group)
     # MySQL may be about to make a new primary writable. In a group that is too small, clients must not be there then.
@@ -333,6 +346,9 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}", errant=errant)
     if not seen.gtid_executed and not _is_new(state, context.proofs.primary_executed):
         return LocalPlan((Rebuild(primary, "it has no data"),), note="is rebuilt: it has no data")
+    if context.needs_purged:  # else MySQL would run CLONE by itself, and keep nothing (rule R15)
+        why = f"all others have purged binary logs that {me} needs"
+        return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}")
     if error := _lasting_error(seen, context):
         why = f"it cannot apply the group's transactions: {error}"
         if not context.may_rebuild:

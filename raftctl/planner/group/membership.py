@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftctl.cluster.commands import Admit, BeginRebuild, Lockout
+from raftctl.cluster.commands import Admit, Lockout
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import lacks_members, members_needed, needs_others
 from raftctl.cluster.state import ClusterState
@@ -16,7 +16,7 @@ from raftctl.planner.group.requests import request_switchover
 from raftctl.planner.group.views import has_left, is_ready_primary
 from raftctl.planner.membership import Membership
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.view import ClusterView, has_writes_to_save
+from raftctl.planner.view import ClusterView
 
 _ONLINE: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
@@ -39,26 +39,6 @@ def admit(state: ClusterState, view: ClusterView, name: str) -> Admit | None:
     if name in (state.leaving, *state.retiring) or not has_left(state, view, name):
         return None
     return Admit(based_on=state.version, member=name)
-
-
-def rebuild_for_purged(state: ClusterState, view: ClusterView) -> BeginRebuild | None:
-    """Rebuild a member that waits to join, if no donor has the binary logs it needs.
-
-    Otherwise MySQL would run CLONE by itself during the join. raftctl could not show the progress or check the copy."""
-    sources = [
-        report.observation for m in state.sync_set if (report := view.up(state, m)) and _is_online(state, view, m)
-    ]
-    purged = [seen.gtid_purged for seen in sources if seen is not None]
-    for name in state.locked:
-        report = view.up(state, name)
-        if name in (state.leaving, *state.retiring, *state.rebuilds) or not has_left(state, view, name):
-            continue
-        if has_writes_to_save(state, view, name):
-            continue
-        if purged and report and (seen := report.observation) and all(gtids - seen.holds for gtids in purged):
-            why = f"all others have purged binary logs that {name} needs"
-            return BeginRebuild(based_on=state.version, member=name, server_uuid=seen.server_uuid, why=why)
-    return None
 
 
 def _may_retire(state: ClusterState, view: ClusterView, name: str) -> bool:

@@ -12,6 +12,7 @@ from raftctl.planner.group.forced import explain_missing
 from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
 from raftctl.planner.pre_start import Start
 from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
+from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
 
 
@@ -48,7 +49,7 @@ def request_switchover(
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    chosen = min(fit, key=lambda m: (-state.members[m].priority, m))
+    chosen = min(fit, key=lambda m: (len(failures_in(state, view, m)), -state.members[m].priority, m))
     return BeginSwitchover(based_on=state.version, target=chosen, why=f"requested by {by}", by=by)
 
 
@@ -99,12 +100,13 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
 
 
 def request_failover(
-    state: ClusterState, view: ClusterView, *, target: str = "", by: str
+    state: ClusterState, view: ClusterView, *, target: str = "", by: str, accepts_loss: bool = False
 ) -> BeginFailover | BeginSwitchover | list[Refusal]:
     """Handle `raftctl failover`: begin to bootstrap a failed group again.
 
     This works even if automatic failover is off. It is refused while the group can commit and elect its own primary.
     Exception: a primary that works without its controller is replaced by a switchover."""
+    del accepts_loss  # a loss shows only when all members have left the group
     if refusal := not_now(state):
         return [refusal]
     groups = group_views(state, view)

@@ -60,15 +60,13 @@ def single_primary_mode(state: ClusterState) -> str:
     return "ON" if state.settings.group_single_primary_mode else "OFF"
 
 
-def wrong_settings(
-    state: ClusterState, me: str, group: GroupView, *, disk_stalled: bool
-) -> tuple[tuple[str, str], ...]:
+def wrong_settings(state: ClusterState, me: str, group: GroupView, *, is_avoided: bool) -> tuple[tuple[str, str], ...]:
     """Return the group settings that are wrong on this server, with their right values.
 
-    With `disk_stalled`, the right `member_weight` is 0, so that MySQL avoids electing a member that cannot write.
+    With `is_avoided`, the right `member_weight` is 0: MySQL should not elect a member that cannot write or be reached.
     Pass False for a primary. A primary with a stalled disk must be killed, and a SET statement could delay that."""
     wanted = online_settings(state, me)
-    if disk_stalled:
+    if is_avoided:
         wanted["member_weight"] = "0"
     return tuple((name, value) for name, value in wanted.items() if group.settings.get(name, value) != value)
 

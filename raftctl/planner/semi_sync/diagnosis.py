@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.forced import continue_without
+from raftctl.planner.high_water import committed, would_lose
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.forgetting import has_forgotten
 from raftctl.planner.semi_sync.lost_writes import lost_writes
 from raftctl.planner.semi_sync.replica import DIVERGED
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
-from raftctl.planner.view import ClusterView, disk_stall
+from raftctl.planner.stalls import STALL_SECONDS
+from raftctl.planner.view import ClusterView, disk_stall, receives
 
 SHUT_OUT_SECONDS = GRACE_SECONDS - 1  # shorter, so that these replicas are still in the sync set
 RESTART_SECONDS = 30.0  # a mysqld that crashed or is restarted usually answers again within this time
@@ -59,15 +62,16 @@ def diagnose(state: ClusterState, view: ClusterView, member: str) -> Diagnosis |
         return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, f"mysqld of {member} does not answer", report.unanswered_seconds)
     if waits := disk_stall(report):
         return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, waits, report.mysql.disk_waits_seconds)
-    if refused := _refused(state, view, member):
-        why = f"max_connections of {member} is used up: {', '.join(refused)} cannot log in, and commits wait"
-        return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, why)
-    if shut_out := _shut_out(state, view, member):
-        why = f"mysqld of {member} works, but {', '.join(shut_out)} cannot reach its port"
+    if (stall := report.stall) and stall.seconds >= STALL_SECONDS and not stall.is_on_purpose:
+        why = f"no write has finished on {member} for {STALL_SECONDS:g} s"
+        return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, why, stall.seconds)
+    if why := _shut_out(state, view, member):
         return Diagnosis(Cause.MYSQLD_UNRESPONSIVE, why)
     up = {m: answer for m in state.sync_set if (answer := view.up(state, m))}
-    if report.version == state.version and (lost := lost_writes(state, up, member)):
-        return Diagnosis(Cause.WRITES_LOST, f"{member} has lost {lost.count()} transactions that replicas have")
+    if report.version == state.version and member in up and (seen := report.observation):
+        lost = lost_writes(state, up, member) | (committed(state, view) - seen.gtid_executed)
+        if lost:
+            return Diagnosis(Cause.WRITES_LOST, f"{member} has lost {lost.count()} transactions")
     return None
 
 
@@ -77,30 +81,25 @@ def silence_seconds(view: ClusterView, member: str) -> float:
     return min(seen.age if seen else float("inf"), view.listening_seconds)
 
 
-def _shut_out(state: ClusterState, view: ClusterView, member: str) -> list[str]:
-    """Return the replicas if none of them reaches the primary's port, and they could go on without the primary.
+def unattached(state: ClusterState, view: ClusterView) -> str:
+    """Say why commits cannot finish, if replicas try in vain to replicate from a primary that works. Else return "".
 
-    They hear its controller, so the network works: a firewall blocks this port, probably for applications too."""
-    replicas = [m for m in state.sync_set if m != member and view.up(state, m)]
-    lasted = min((view.members[m].shut_out_seconds for m in replicas), default=0.0)
-    # If no failover may follow, the replicas must be able to leave the sync set (policy `available`).
-    may_follow = state.is_failover_automatic and state.required_acks > 0 and can_commit(state, replicas)
-    return replicas if lasted >= SHUT_OUT_SECONDS and may_follow and not infeasible(state, view) else []
+    They hear its controller, so the network works. It may be a firewall, `max_connections`, TLS or an account."""
+    replicas = [m for m in state.sync_set if m != state.primary and view.up(state, m)]
+    shut_out = [m for m in replicas if view.members[m].shut_out_seconds >= SHUT_OUT_SECONDS]
+    if not shut_out or len(replicas) - len(shut_out) >= state.required_acks:
+        return ""
+    channel = _channel_from(state, view, shut_out[0], source=state.primary)
+    error = f" (MySQL error {channel.receiver_error_code})" if channel and channel.receiver_error_code else ""
+    return f"mysqld of {state.primary} works, but {', '.join(shut_out)} cannot replicate from it{error}"
 
 
-def _refused(state: ClusterState, view: ClusterView, member: str) -> list[str]:
-    """Return the replicas that cannot log in to the primary because of `max_connections`.
-
-    This is a deadlock: commits wait for these replicas, and each waiting commit keeps its connection.
-    The caller ends the deadlock with a failover."""
-    channels = {m: _channel_from(state, view, m, source=member) for m in state.sync_set if m != member}
-    refused = [m for m, channel in channels.items() if channel and channel.finds_no_connection]
-    lasts = min([view.waited_seconds, *(view.members[m].receiving_age for m in refused)]) >= GRACE_SECONDS
-    if not state.required_acks or not lasts or len(refused) < max(state.fence_quorum(), 1):
-        return []
-    automatic = state.is_failover_automatic and not infeasible(state, view)
-    # The policy `available` can also end the deadlock without a failover: commits stop waiting for these replicas.
-    return refused if automatic or state.settings.durability_policy == "strict" else []
+def _shut_out(state: ClusterState, view: ClusterView, member: str) -> str:
+    """Like `unattached`, but only if a failover would help. Else the replicas must be able to leave the sync set."""
+    if member != state.primary or not (why := unattached(state, view)):
+        return ""
+    helps = any(can_serve(state, view, m) for m in state.sync_set if m != member and view.up(state, m))
+    return why if helps and state.is_failover_automatic and not infeasible(state, view) else ""
 
 
 def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -200,13 +199,18 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         have = f"only {len(up)}" if up else "none"
         text = f"a safe failover needs {max(needed, 1)} of the semi-sync replicas, but {have} can be reached"
         return Refusal(Reason.TOO_FEW_REPLICAS, text)
+    # The report of a replica that still receives may be a moment too old. `choose` will have a final one.
+    loss = None if any(receives(state, report) for report in up) else would_lose(state, view, up)
     forgetful = [report.member for report in up if has_forgotten(state, report)]
     if forgetful and len(up) - len(forgetful) < max(needed, 1):
         text = (
-            f"{', '.join(forgetful)} lost power after acknowledging from memory, so only {state.primary} surely has "
-            f"the writes of the second before. Start {state.primary} to lose nothing"
+            f"{', '.join(forgetful)} lost power or data after acknowledging writes, so only {state.primary} surely has "
+            f"all of them. Start {state.primary} to lose nothing. To accept a loss, run `{FLAG}`"
         )
+        text = f"{', '.join(forgetful)} lost power or data. {loss.text}" if loss else text
         return Refusal(Reason.PRIMARY_ALONE, text + continue_without(state, view, (state.primary,)))
+    if loss:
+        return loss
     if not any(state.required_gtids <= report.on_disk for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)

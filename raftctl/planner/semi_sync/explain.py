@@ -27,6 +27,7 @@ from raftctl.planner.explanation import (
     why_not_ready,
 )
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.semi_sync.failover import choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
@@ -160,6 +161,9 @@ def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
 
 def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation:
     """Explain the worst case: each replica that receives may be the only one with the last write."""
+    if (primary := view.members.get(state.primary)) and primary.report.stranded and not state.is_async:
+        cause = f"no automatic failover: only {state.primary} has {primary.report.stranded.count()} transactions"
+        return Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(cause,), cause=cause)
     gone, level = (*lost, state.primary), _levelled(state, view)
     found = _failover(state, level, lost, _without(state, level, gone))
     if not found.serving:
@@ -168,7 +172,9 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
     others = [one for one in found.candidates if one.name not in lost]
     slow = {m for m, report in receiving.items() if why_not_ready(report)}
     well = [one for one in others if one.eligible and one.name not in slow]
-    well = [one for one in well if not _cannot_acknowledge(state, view, one.name)]
+    well = [
+        one for one in well if not (_cannot_acknowledge(state, view, one.name) or failures_in(state, view, one.name))
+    ]
     if len(well) == len(others):
         return found  # it does not matter which one has the last write
     # A slow member is passed over if each acknowledged write is also on a member that is neither slow nor lost.
@@ -250,6 +256,8 @@ def _first_write(
     """Return whether the new primary could commit soon, and a line that says so."""
     if slow := why_not_ready(view.members[chosen.target].report):
         return False, f"writes wait: {slow.text}"
+    if own := failures_in(state, view, chosen.target).get(chosen.target):
+        return False, f"it may not become writable: {own}"
     others = [one for one in candidates if one.name not in (chosen.target, *lost)]
     hindered = {one.name: why for one in others if (why := _cannot_follow(state, view, chosen, one))}
     able = [one.name for one in others if one.name not in hindered]
@@ -268,6 +276,8 @@ def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one:
         if not one.eligible and view.members[one.name].report.forgot:
             return one.text
         return f"{one.name} has transactions that {chosen.target} lacks"
+    if failed := failures_in(state, view, chosen.target).get(one.name):
+        return failed
     report = view.members[one.name].report
     channel = report.observation.channel if report.observation else None
     keeps_backlog = one.name in state.drains and channel is not None and not channel.applier_error_code

@@ -8,7 +8,8 @@ from functools import reduce
 
 import msgspec
 
-from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, Promote, Proof
+from raftctl.cluster.accepted_loss import FLAG, accepts_failover
+from raftctl.cluster.commands import BeginFailover, Cause, Promote, Proof
 from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
@@ -16,7 +17,9 @@ from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.forced import choose_data
 from raftctl.planner.harmless import dispensable
+from raftctl.planner.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.refusal import Reason, Refusal, paused_text
+from raftctl.planner.rehearsal import failures
 from raftctl.planner.semi_sync.diagnosis import (
     RESTART_SECONDS,
     Diagnosis,
@@ -35,7 +38,6 @@ from raftctl.planner.view import ClusterView
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far
 LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, a controller that can restart is back
-APPLY_SECONDS = 5.0  # a new primary that takes longer to apply what it received may be replaced
 
 
 def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover | Refusal | None:
@@ -51,7 +53,12 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
         return Refusal(Reason.AUTOMATIC_OFF, f"{diagnosis.why}; failover.automatic is false: run `raftctl failover`")
     held = infeasible(state, view) or _held_back(state, view, diagnosis)
     if held and held.reason is Reason.PRIMARY_ALONE and diagnosis.cause is Cause.WRITES_LOST:
-        return Refusal(Reason.NO_TARGET, f"{diagnosis.why}{choose_data(state)}", state.primary)
+        accept = (
+            f". To go on without them, run `{FLAG}`"
+            if state.required_gtids <= _executed(view.up(state, state.primary))
+            else ""
+        )
+        return Refusal(Reason.NO_TARGET, f"{diagnosis.why}{accept or choose_data(state)}", state.primary)
     return held or BeginFailover(based_on=state.version, cause=diagnosis.cause, why=diagnosis.why)
 
 
@@ -135,30 +142,6 @@ def _is_held_behind(state: ClusterState, report: MemberReport) -> bool:
     return not seen.channel.applier_running and not seen.gtid_received <= seen.gtid_executed
 
 
-def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover | CompletePromotion | None:
-    """Begin a second failover if the new primary is slow to apply its relay log, or cannot apply it.
-
-    Another member must have applied everything already. The usual safety rules of a failover hold (R3 and R4).
-    If that member is outside the sync set, as the old primary is, the promotion ends first, so that it can join."""
-    report = view.up(state, state.primary)
-    seen = report.observation if report else None
-    if report is None or seen is None or report.epoch != state.epoch or seen.writable:
-        return None
-    left = (seen.gtid_received - seen.gtid_executed).count()
-    is_promoting, is_stuck = state.phase is Phase.PROMOTING, cannot_apply(report)
-    if not left or not (is_promoting or is_stuck) or view.waited_seconds < APPLY_SECONDS:
-        return None
-    others = [m for m in state.data_members if m != state.primary]
-    done = [m for m in others if (up := view.up(state, m)) and not up.unfit and state.required_gtids <= _executed(up)]
-    target = min((m for m in done if m in state.sync_set), key=lambda m: m in state.drains, default="")
-    refusal = infeasible(state, view)
-    proves_its_end = (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)  # so it needs no fenced replicas
-    if target and (refusal is None or (is_stuck and refusal.reason in proves_its_end)):
-        why = f"{state.primary} still has {left} received transactions to apply, but {target} has applied all"
-        return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
-    return CompletePromotion(based_on=state.version) if done and not target and is_promoting and is_stuck else None
-
-
 def _executed(report: MemberReport | None) -> GTIDSet:
     observation = report.mysql.observation if report and report.mysql else None
     return observation.gtid_executed if observation else GTIDSet()
@@ -173,6 +156,7 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
     Consider only members that report being fenced for this failover: they accept no writes and receive no transactions.
     Even an old report is valid: the member stays fenced until a promotion, and its data stays on disk."""
     assert state.phase is Phase.FAILOVER
+    view = accepting_loss(view) if accepts_failover(state) else view
     fenced = {
         m: view.members[m].report
         for m in state.sync_set
@@ -180,7 +164,8 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
     }
     refusals = _unfenced(state, view, fenced)
     for proof, pool in _proofs(state, view, fenced):
-        target, refusals = _best(state, view, pool)
+        loss = would_lose(state, view, pool.values())
+        target, refusals = ("", [loss]) if loss else _best(state, view, pool)
         if target:
             made = promotion(state, target=target, pool=pool, proof=proof)
             return _wait_for_more(state, view, fenced, made) or made
@@ -215,7 +200,9 @@ def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport])
     eligible = [m for m, refusal in refusals.items() if refusal is None]
     # Promote a damaged member only if no other one has everything: that is better than losing a write.
     flawed = {m: (bool(pool[m].damage), bool(pool[m].fitness.missing_rows), view.keeps_crashing(m)) for m in eligible}
-    chosen = min(eligible, key=lambda m: (*flawed[m], *_preference(state, m)), default="")
+    reports = {m: seen.report for m, seen in view.members.items()}
+    failed = {m: 0 if m == state.target else len(failures(state, reports, m)) for m in eligible}  # rule R17
+    chosen = min(eligible, key=lambda m: (*flawed[m], failed[m], *_preference(state, m)), default="")
     return chosen, [r for r in refusals.values() if r]
 
 
@@ -273,11 +260,17 @@ def _proofs(
         and not _outsiders_may_ack(state, view)
     ):
         proofs.append((Proof.REPLICAS_FENCED, replicas))
-    if state.previous_primary in fenced and previous_primary_proves(state):
+    previous = fenced.get(state.previous_primary)
+    if previous and previous_primary_proves(state) and not _has_gone_backwards(state, view, previous):
         proofs.append((Proof.PRIMARY_FENCED, fenced))
     if state.is_async and len(fenced) >= state.fence_quorum() and lease_is_over(state, view):
         proofs.append((Proof.ASYNC_MAJORITY, fenced))
     return proofs
+
+
+def _has_gone_backwards(state: ClusterState, view: ClusterView, primary: MemberReport) -> bool:
+    """If so, it may have lost more than anybody has seen, and proves nothing (rule R16)."""
+    return not state.is_async and (bool(primary.lost) or not committed(state, view) <= primary.holds)
 
 
 def _outsiders_may_ack(state: ClusterState, view: ClusterView) -> bool:
@@ -363,7 +356,10 @@ def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberRe
         why = f"{state.previous_primary} {how}, so failover waits until its lease ends"
         return [Refusal(Reason.LEASE_NOT_EXPIRED, why, state.previous_primary)]
     refusals = [Refusal(Reason.TOO_FEW_FENCED, f"too few members are fenced for a safe promotion: {count} so far")]
-    refusals += why_forgotten(state, fenced.values())
+    if forgotten := why_forgotten(state, fenced.values()):
+        accept = Refusal(Reason.WOULD_LOSE_WRITES, f"to accept that writes may be lost, run `{FLAG}`")
+        is_enough = len(fenced) >= state.fence_quorum() and view.waited_seconds >= SUCCESSOR_SECONDS
+        refusals += [*forgotten, *([would_lose(state, view, fenced.values()) or accept] if is_enough else [])]
     for m in state.sync_set:
         if m in fenced:
             continue

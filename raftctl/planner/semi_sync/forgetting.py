@@ -1,4 +1,4 @@
-"""Rule R13: a replica that acknowledges from memory forgets when its host loses power.
+"""What follows if a replica has forgotten: by a loss of power (rule R13), or in any other way (rule R16).
 
 Its relay log may then lack acknowledged writes, or be torn. So its word does not count in a failover, until it has
 discarded that relay log and received from a primary all that the primary had."""
@@ -34,13 +34,14 @@ def has_forgotten(state: ClusterState, report: MemberReport) -> bool:
     """Whether a failover must not rely on this member.
 
     A primary has synced its relay log before its promotion. With `durability: async`, nothing was acknowledged."""
-    return report.forgot and not state.is_async and report.member != (state.primary or state.previous_primary)
+    is_primary = report.member == (state.primary or state.previous_primary)
+    return not state.is_async and (bool(report.lost) if is_primary else report.forgot)
 
 
 def why_forgotten(state: ClusterState, reports: Iterable[MemberReport]) -> list[Refusal]:
     """Return a refusal for each of these members that has forgotten."""
     names = [report.member for report in reports if has_forgotten(state, report)]
-    text = "lost power, and may have lost the writes that it acknowledged in the second before"
+    text = "lost power or data, and may lack writes that it has acknowledged"
     return [Refusal(Reason.MISSING_TRANSACTIONS, f"{name} {text}", name) for name in names]
 
 
@@ -77,7 +78,7 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
     primary says that it has all of it."""
     if context.proofs.relay_log_replaced:
         return None
-    channel, note = seen.channel, "replaces its relay log, because its host lost power"
+    channel, note = seen.channel, "replaces its relay log, because it may lack what it had received"
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((StopReceiver(),), note=note)
     if channel is not None and _can_apply_more(seen, channel, context):

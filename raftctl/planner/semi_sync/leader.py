@@ -11,9 +11,10 @@ from raftctl.planner.lease import better_leaders
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.diagnosis import hearing
-from raftctl.planner.semi_sync.failover import choose, consider_failover, reconsider_target
+from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.membership import held_in_sync_set, membership_rules
+from raftctl.planner.semi_sync.promotion import reconsider_target
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
 from raftctl.planner.upkeep import keep_members

@@ -17,12 +17,12 @@ from raftctl.planner.semi_sync.replica import holdings
 def lost_writes(state: ClusterState, reports: Mapping[str, MemberReport], primary: str) -> GTIDSet:
     """Return the transactions that the primary is known to have lost.
 
-    There are two signs of a loss. The primary lacks GTIDs that the Raft log requires. Or a replica has transactions
-    that this primary wrote but no longer has. `reports` come from members whose mysqlds answer."""
+    The primary lacks what it had (rule R16) or what the Raft log requires. Or a replica has transactions that this
+    primary wrote but no longer has. `reports` come from members whose mysqlds answer."""
     seen = reports[primary].observation if primary in reports else None
     if seen is None:
         return GTIDSet()
-    lost = state.required_gtids - seen.holds
+    lost = (state.required_gtids - seen.holds) | reports[primary].lost
     for member, report in reports.items():
         # A newer report alone can make a replica seem ahead. But not if the replica itself has compared its GTIDs
         # (`needs_rebuild`), and the primary is read-only.

@@ -44,6 +44,9 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     acks = state.source_acks + context.outside_acks
     if context.outside_acks and state.source_acks <= seen.semi_sync.waits_for < acks:
         return LocalPlan((RaiseAcks(acks),))
+    if context.lost:
+        note = f"stays read-only: it has lost {context.lost.count()} transactions"
+        return LocalPlan((Fence("it has lost transactions"),) if seen.accepts_writes else (), note=note)
     if not context.confirmed:
         return LocalPlan(note="waits for a lease")
     if context.incomplete or context.unverified:  # only `raftctl force-members` promotes such a member (rule R10)
@@ -166,7 +169,8 @@ def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalConte
     An outsider that hangs is disconnected, so that commits need not wait for it any more."""
     is_demoted = state.phase is Phase.SWITCHOVER and seen.semi_sync.wait_sessions > 0  # FLUSH works if read-only
     able = (seen.writable or is_demoted) and seen.semi_sync.clients >= state.source_acks
-    flush = (FlushPendingAcks(),) if able and (context.commits_stalled or context.replica_connected) else ()
+    is_due = context.commits_stalled or context.replica_connected or (context.tests_commit and seen.writable)
+    flush = (FlushPendingAcks(),) if able and is_due else ()
     return (DisconnectReaders(context.outsiders_in_the_way), *flush) if context.outsiders_in_the_way else flush
 
 

@@ -119,7 +119,11 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     acknowledging = me in state.sync_set and state.source_acks > 0 and not context.unfit
-    if context.forgot and not context.incomplete and (replacing := replace_relay_log(state, me, seen, context)):
+    if context.has_twin:  # its source would end the other member's connection, or it would skip transactions
+        receives = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
+        return LocalPlan((StopReceiver(),) if receives else (), note="does not replicate: it is unfit")
+    is_sound = not (context.incomplete or (context.lost and has_lost_its_data(state, me, seen)))
+    if context.forgot and is_sound and (replacing := replace_relay_log(state, me, seen, context)):
         return replacing
     if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
         plan = LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
@@ -138,7 +142,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
 def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Plan to replicate from the right source, after a rebuild if that is needed."""
     is_new = me in state.joining and me not in state.sync_set
-    is_lost = _was_reset(state, seen) if context.forgot else has_lost_its_data(state, me, seen)
+    is_lost = _was_reset(state, seen) if context.forgot and not context.lost else has_lost_its_data(state, me, seen)
     if context.incomplete or (is_lost and not is_new):
         earlier = state.required_gtids & seen.gtid_executed
         lost = "its data were reset to an older state" if earlier else "its data are gone"
@@ -152,6 +156,8 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
         # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
+    if context.lost.restrict(seen.server_uuid):
+        return _stop_and_rebuild(state, me, seen, "it has lost transactions that it wrote as primary")
     if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
         return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
     if discarding := _discard_unreadable(state, me, seen, context):

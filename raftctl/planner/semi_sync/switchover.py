@@ -14,12 +14,13 @@ from raftctl.cluster.commands import (
     StopWrites,
 )
 from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.harmless import dispensable
 from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
+from raftctl.planner.rehearsal import can_serve, failures_in
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
@@ -46,13 +47,20 @@ def request_switchover(
         return [refusal]
     going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
     candidates = [target] if target else [m for m in state.data_members if m not in going]
-    refusals = {m: drained(state, m) or unfit(state, view, m) for m in candidates}
+    refusals = {m: drained(state, m) or unfit(state, view, m) or _nobody_follows(state, view, m) for m in candidates}
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    chosen = min(fit, key=lambda m: (-state.members[m].priority, m))
+    chosen = min(fit, key=lambda m: (len(failures_in(state, view, m)), -state.members[m].priority, m))
     early = _early(state, view, chosen)
     return BeginSwitchover(based_on=state.version, target=chosen, early=early, why=f"requested by {by}", by=by)
+
+
+def _nobody_follows(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
+    failed = failures_in(state, view, member)
+    if not failed or can_serve(state, view, member):
+        return None
+    return Refusal(Reason.PATH_FAILS, "; ".join(failed.values()), member)
 
 
 def _feeds_from_outside(state: ClusterState, view: ClusterView) -> Refusal | None:
@@ -80,7 +88,7 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
 
 
 def request_failover(
-    state: ClusterState, view: ClusterView, *, target: str = "", by: str
+    state: ClusterState, view: ClusterView, *, target: str = "", by: str, accepts_loss: bool = False
 ) -> BeginFailover | list[Refusal]:
     """Begin the failover that an operator requests, or say why not.
 
@@ -98,7 +106,8 @@ def request_failover(
     diagnosis = diagnose(state, view, state.primary)
     if diagnosis is None and _serves(state, view) and not view.keeps_crashing(state.primary):
         return [Refusal(Reason.PRIMARY_HEALTHY, f"{state.primary} is healthy: use `raftctl switchover`", state.primary)]
-    if refusal := infeasible(state, view):
+    proves_its_end = accepts_loss and view.up(state, state.primary) is not None
+    if not proves_its_end and (refusal := infeasible(state, view)):
         return [refusal]
     why = f"requested by {by}" + (f": {diagnosis.why}" if diagnosis else "")
     cause = Cause.WRITES_LOST if diagnosis and diagnosis.cause is Cause.WRITES_LOST else Cause.REQUESTED
@@ -106,11 +115,13 @@ def request_failover(
 
 
 def _serves(state: ClusterState, view: ClusterView) -> bool:
-    """Whether the primary accepts writes, and enough replicas receive them.
+    """Whether the primary accepts writes, they finish, and enough replicas receive them.
 
     A writable primary is not enough: if a firewall blocks its replicas, every commit waits."""
     report = view.up(state, state.primary)
     writable = report is not None and report.observation is not None and report.observation.writable
+    if report and report.mysql and (report.stall or report.mysql.commits_wait_seconds >= STALLED_SECONDS):
+        return False
     return writable and len(able_without(state, view, state.primary)) >= state.source_acks
 
 

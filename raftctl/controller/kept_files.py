@@ -1,0 +1,236 @@
+"""Copies of mysqld's files that raftctl keeps before it erases the originals (rule R15).
+
+The controller leaves a request and kills mysqld. The pre-start check then copies the data directory, while nothing
+changes it. It copies with the rights of mysqld's user, because that user can put links there."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import stat
+import subprocess
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from raftctl import untrusted_files
+from raftctl.durable_file import sync_directory, write_durably
+from raftctl.formats import from_stored, to_stored
+from raftctl.mysql.files import ServerFiles
+
+T = TypeVar("T")
+
+DIRECTORY: Final = "kept"  # in the controller's directory: the records, and most copies
+IN_DATADIR: Final = ".raftctl-kept"  # InnoDB does not search hidden directories
+ELSEWHERE: Final = ".elsewhere"  # in a copy: the files from outside the data directory, with their whole paths
+REQUEST: Final = "keep-request.json"
+COVERED: Final = "covered.json"
+COPY_SECONDS_MAX: Final = 24 * 3600.0
+_RESERVE_BYTES_MIN: Final = 64 << 20
+_POLL_SECONDS: Final = 0.05
+
+
+class Copy(msgspec.Struct, frozen=True):
+    """The record of a copy. `until`: when it may be deleted, in Unix seconds; 0 means never."""
+
+    path: str
+    bytes: int
+    why: str
+    until: int = 0
+    is_missed: bool = False
+
+
+class Request(msgspec.Struct, frozen=True):
+    """Asks the pre-start check for `copy`. It sets `error` if it fails.
+
+    `inside`: names in the data directory. `outside`: other paths. `gtids`: the transactions in these files."""
+
+    copy: Copy
+    inside: tuple[str, ...]
+    outside: tuple[str, ...]
+    gtids: str
+    error: str = ""
+
+
+class Covered(msgspec.Struct, frozen=True):
+    """Says that nobody could write to this server since its last CLONE, or since it was kept with `gtids`."""
+
+    gtids: str = ""
+
+
+def load(path: Path, kind: type[T]) -> T | None:
+    """Return the content of one of the files above, None if it is missing or damaged."""
+    try:
+        return from_stored(path.read_bytes(), kind, name=str(path))
+    except (FileNotFoundError, msgspec.DecodeError):
+        return None
+
+
+def store(path: Path, value: msgspec.Struct) -> None:
+    """Raises OSError."""
+    write_durably(path, to_stored(value), mode=0o600)
+
+
+# --- room ---------------------------------------------------------------------------------------------
+
+
+def spare_bytes(directory: Path, size: int, *, share: float = 1.0) -> int:
+    """Return the free space at `directory` beyond the reserve that a copy of `size` bytes must leave. Raises OSError.
+
+    The reserve is four times the size, but at most a tenth of the file system."""
+    disk = os.statvfs(directory)
+    reserve = min(disk.f_blocks * disk.f_frsize // 10, max(4 * size, _RESERVE_BYTES_MIN))
+    return disk.f_bavail * disk.f_frsize - int(share * reserve)
+
+
+def is_crowded(directory: Path, size: int) -> bool:
+    """Whether half of the reserve is gone. Raises OSError."""
+    return spare_bytes(directory, size, share=0.5) < 0
+
+
+def choose_place(directory: Path, datadir: Path, size: int) -> Path | None:
+    """Return the directory for a copy of `size` bytes, None if no disk has room. Raises OSError."""
+    own = spare_bytes(directory, size)
+    beside_data = own if directory.stat().st_dev == datadir.stat().st_dev else spare_bytes(datadir, size)
+    if max(own, beside_data) < size:
+        return None
+    return directory / DIRECTORY if own >= beside_data else datadir / IN_DATADIR
+
+
+def size_of(paths: Iterable[Path]) -> int:
+    """Return the bytes that these files and directories take on disk."""
+    total = 0
+    for path in paths:
+        below = (Path(root, name) for root, _, names in os.walk(path) for name in names)
+        for file in below if path.is_dir() else (path,):
+            with contextlib.suppress(FileNotFoundError):
+                total += file.stat().st_blocks * 512
+    return total
+
+
+def names_in(files: ServerFiles) -> list[str]:
+    """Return the files and directories in the data directory that belong to the data. Raises OSError."""
+    names = []
+    for path in Path(files.datadir).iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            found = path.stat()
+            is_data = stat.S_ISREG(found.st_mode) or stat.S_ISDIR(found.st_mode)
+            is_readable = found.st_uid == files.owner or found.st_mode & stat.S_IROTH
+            if is_data and is_readable and path.name not in (IN_DATADIR, "lost+found") and path.name[0] != ".":
+                names.append(path.name)
+    return sorted(names)
+
+
+# --- copying and removing -----------------------------------------------------------------------------
+
+
+def record_of(directory: Path, copy: Copy) -> Path:
+    return directory / DIRECTORY / f"{Path(copy.path).name}.json"
+
+
+def record(directory: Path, copy: Copy) -> None:
+    """Raises OSError."""
+    (directory / DIRECTORY).mkdir(mode=0o700, exist_ok=True)
+    store(record_of(directory, copy), copy)
+    sync_directory(directory)
+
+
+def recorded(directory: Path) -> list[Copy]:
+    """Return the copies, oldest first."""
+    return [copy for path in sorted((directory / DIRECTORY).glob("*.json")) if (copy := load(path, Copy))]
+
+
+def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cancelled: Callable[[], bool]) -> None:
+    """Make the requested copy, and remove the request. mysqld must be down. A failure is noted in the request."""
+    target = Path(request.copy.path)
+    try:
+        remove(target)  # what an interrupted attempt has left
+        _copy_data(directory, files, request, is_cancelled)
+        record(directory, request.copy)
+        store(directory / COVERED, Covered(request.gtids))
+    except OSError as error:
+        with contextlib.suppress(OSError):
+            remove(target)
+        store(directory / REQUEST, msgspec.structs.replace(request, error=str(error)))
+    else:
+        (directory / REQUEST).unlink()
+
+
+def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancelled: Callable[[], bool]) -> None:
+    target, deadline = Path(request.copy.path), time.monotonic() + COPY_SECONDS_MAX
+    is_own = target.parent == directory / DIRECTORY
+    with contextlib.nullcontext() if is_own else untrusted_files.acting_as(files.owner):
+        target.parent.mkdir(mode=0o700, exist_ok=True)
+        target.mkdir(mode=0o700)
+        (target / ELSEWHERE).mkdir(mode=0o700)
+    if is_own and os.geteuid() == 0:
+        for made in (target / ELSEWHERE, target):
+            os.chown(made, files.owner, -1)
+
+    def why_to_stop() -> str:
+        if is_crowded(target, request.copy.bytes):
+            return f"the disk of {target} is getting full"
+        return "the copy was cancelled" if is_cancelled() else "out of time" if time.monotonic() > deadline else ""
+
+    copy = ["cp", "-RH", "--preserve=mode,timestamps", "--reflink=auto"]
+    inside = [str(Path(files.datadir, name)) for name in request.inside]
+    for options, paths in ((["-t", "."], inside), (["--parents", "-t", ELSEWHERE], request.outside)):
+        if present := [path for path in paths if os.path.lexists(path)]:
+            _run([*copy, *options, "--", *present], target, files.owner, why_to_stop)
+    _run(["sync", "--file-system", "."], target, files.owner, why_to_stop)
+
+
+def _run(command: Sequence[str], cwd: Path, owner: int, why_to_stop: Callable[[], str]) -> None:
+    """Run `command` as `owner`. Raises OSError if it fails, or if `why_to_stop` gives a reason."""
+    user, groups = (owner, untrusted_files.groups_of(owner)) if os.geteuid() == 0 and owner else (None, None)
+    with subprocess.Popen(
+        command, cwd=cwd, user=user, group=groups[0] if groups else None, extra_groups=groups, stderr=subprocess.PIPE
+    ) as process:
+        while True:
+            try:
+                said = process.communicate(timeout=_POLL_SECONDS)[1]
+                break
+            except subprocess.TimeoutExpired:
+                if why := why_to_stop():
+                    process.kill()
+                    raise OSError(why) from None
+    if process.returncode:
+        raise OSError(said.decode(errors="replace").partition("\n")[0] or f"{command[0]} has failed")
+
+
+def copy_logs(logs: Sequence[Path], target: Path, *, owner: int | None) -> None:
+    """Durably copy log files of a running mysqld into the new directory `target`. Raises OSError."""
+    target.mkdir(mode=0o700, parents=True)
+    try:
+        for path in logs:
+            with (
+                untrusted_files.opened(path, owner=owner) as descriptor,
+                open(descriptor, "rb", closefd=False) as source,
+                os.fdopen(os.open(target / path.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out,
+            ):
+                shutil.copyfileobj(source, out)
+                out.flush()
+                os.fsync(out.fileno())
+        sync_directory(target)
+    except OSError:
+        remove(target)
+        raise
+
+
+def remove(copy: Path) -> None:
+    """Delete a copy, if it exists. Follows no link that mysqld's user could have made. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError), _opened(copy.parent) as parent:
+        shutil.rmtree(copy.name, dir_fd=parent)
+
+
+@contextlib.contextmanager
+def _opened(directory: Path) -> Iterator[int]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)

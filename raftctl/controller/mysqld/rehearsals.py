@@ -1,0 +1,128 @@
+"""Regularly do what a failover would ask of this member, without harm (rule R17).
+
+That is a new login at its own mysqld, and a request for the binary log at each other data member, with the real
+account and the real GTID set."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from raftctl.client.api import split_address
+from raftctl.cluster.facts import MemberReport, MySQLState, PathFailure
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.process.tasks import in_own_thread, rest
+from raftctl.errors import MySQLError
+from raftctl.mysql.accounts import replication_user
+from raftctl.mysql.certificates import trusting
+from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.dump_request import ask_for_binary_log
+from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.profile import profile_for
+from raftctl.mysql.server_facts import missing_privileges
+from raftctl.mysql.sessions import WATCHER
+
+ROUND_SECONDS: Final = 15.0
+ASKED_SECONDS: Final = 3.0  # while somebody asks for the status
+RETRY_SECONDS: Final = 1.0
+LASTS_SECONDS: Final = 3.0  # a shorter failure is not shown: raftctl may be repairing it
+CALL_SECONDS: Final = 2.0
+_TEXT_MAX: Final = 400
+_LACKS_PRIVILEGE: Final = 1227  # ER_SPECIFIC_ACCESS_DENIED_ERROR
+_SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
+
+
+class Rehearsals:
+    """`failed` has the paths that failed at the last attempt, by the name of the source."""
+
+    def __init__(
+        self, context: MysqldContext, *, report: Callable[[], MemberReport], on_change: Callable[[], None]
+    ) -> None:
+        self.failed: dict[str, PathFailure] = {}
+        self._context = context
+        self._report = report
+        self._on_change = on_change
+        self._failing_since: dict[str, float] = {}
+        self._tried_at: dict[str, float] = {}
+        self._asked_at = float("-inf")
+        self._version = 0
+
+    def asked(self) -> None:
+        """Record that somebody wants to know the status, so that the next answer is fresher."""
+        self._asked_at = self._context.clock()
+
+    async def run(self) -> None:
+        while True:
+            await rest(RETRY_SECONDS)
+            state, before = self._context.log.state, self.failed
+            if state.phase is not Phase.STEADY:
+                continue  # the change of primary uses the last results, and must not wait for new ones
+            if state.version != self._version:
+                self._version, self._tried_at = state.version, {}
+            sources = self._sources(state)
+            due = [source for source in sources if self._is_due(source)]
+            results = await asyncio.gather(*(in_own_thread(partial(self._try, state, source)) for source in due))
+            if self._context.log.state.version == state.version:
+                self._note(dict(zip(due, results, strict=True)), self._sources(state))
+            if self.failed != before:
+                self._on_change()
+
+    def _sources(self, state: ClusterState) -> list[str]:
+        """Return the members to try. One that is down, joining or locked out has a problem of its own."""
+        me = self._context.me
+        if me not in state.data_members or me in state.locked:
+            return []
+        own, reports = self._report().mysql, self._context.reports()
+        if own is None or own.observation is None or own.state not in (*_SETTLED, MySQLState.JOINING):
+            return []
+        others = [m for m in state.data_members if m != me and m in state.certificates and self._context.hears(m)]
+        settled = [m for m in others if (mysql := reports[m].mysql) and mysql.state in _SETTLED]
+        return [me, *(settled if own.state in _SETTLED or me in state.sync_set else ())]
+
+    def _is_due(self, source: str) -> bool:
+        now, at = self._context.clock(), self._tried_at.get(source, float("-inf"))
+        pause = ASKED_SECONDS if self._asked_at > at else ROUND_SECONDS
+        if source in self._failing_since:  # MySQL blocks a host after many broken handshakes, so slow down
+            pause = min(pause, (now - self._failing_since[source]) / 10)
+        return now - at >= pause
+
+    def _note(self, results: dict[str, MySQLError | None], sources: list[str]) -> None:
+        now, failed = self._context.clock(), dict(self.failed)
+        for source, error in results.items():
+            self._tried_at[source] = now
+            failed.pop(source, None)
+            if error is not None:
+                lasts = now - self._failing_since.setdefault(source, now) >= LASTS_SECONDS
+                failed[source] = PathFailure(error.code or 0, str(error)[:_TEXT_MAX], lasts)
+        self.failed = {source: failure for source, failure in failed.items() if source in sources}
+        self._failing_since = {source: self._failing_since[source] for source in self.failed}
+        self._tried_at = {source: at for source, at in self._tried_at.items() if source in sources}
+
+    def _try(self, state: ClusterState, source: str) -> MySQLError | None:
+        try:
+            if source == self._context.me:
+                own = dataclasses.replace(self._context.endpoint, program=WATCHER)
+                with connect(own, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+                    if missing := missing_privileges(conn, profile_for(state.engine).admin_privileges):
+                        return AccessDenied(f"it lacks {', '.join(missing)}", code=_LACKS_PRIVILEGE)
+            else:
+                with connect(self._endpoint(state, source), connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+                    ask_for_binary_log(conn, self._holdings(source))
+        except MySQLError as error:
+            return error
+        return None
+
+    def _endpoint(self, state: ClusterState, source: str) -> Endpoint:
+        me = state.members[self._context.me]
+        host, port = split_address(state.members[source].mysql or "")
+        user, tls = replication_user(me.name), trusting(state.certificates[source])
+        return Endpoint(user=user, password=self._context.password(user, me.uid), host=host, port=port, tls=tls)
+
+    def _holdings(self, source: str) -> GTIDSet:
+        """Before a member follows, it commits the harmless transactions that it lacks (`planner.harmless`)."""
+        return self._report().on_disk | self._context.reports()[source].harmless

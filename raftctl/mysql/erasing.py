@@ -1,0 +1,66 @@
+"""The one gate for all that erases or overwrites a server's data (rule R15).
+
+    what is erased                     by                                      where
+    all data                           CLONE                                   clone.py
+    prepared XA transactions           XA ROLLBACK, during that CLONE          clone.py
+    the relay log                      RESET REPLICA; a change of the source   replication.py, by_hand.py
+    the end of the binary log          truncating the file                     unacknowledged.py
+    binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replication.py
+    files that a CLONE has replaced    deleting them                           clone_leftovers.py
+
+Each needs a Clearance, which only `clear` gives. tests/unit/test_erasing.py fails for code that goes around this.
+The pre-start check uses this module, so it does not import PyMySQL."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import MySQLError
+
+if TYPE_CHECKING:
+    from raftctl.mysql.binlog import BinlogFile
+    from raftctl.mysql.client import Argument, Connection
+
+NOTHING: Final = GTIDSet()
+
+
+class OnlyCopy(MySQLError):
+    """Erasing was refused: it would destroy the only copy of some transactions."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Clearance:
+    """The permission to erase. `gtids`: the transactions that will be gone from this server."""
+
+    gtids: GTIDSet
+
+
+def clear(gtids: GTIDSet, *, elsewhere: GTIDSet = NOTHING, accepted: bool = False) -> Clearance:
+    """Allow erasing the transactions `gtids`, or raise OnlyCopy.
+
+    `elsewhere`: those that another server has, or a file that raftctl has kept.
+    `accepted`: a person has confirmed a command that names this loss."""
+    if (alone := gtids - elsewhere) and not accepted:
+        raise OnlyCopy(f"only this server has {alone.count()} transactions: {alone}")
+    return Clearance(gtids)
+
+
+def erase(
+    conn: Connection, _: Clearance, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None
+) -> None:
+    """Run a statement that erases data. Raises MySQLError."""
+    conn.execute(sql, args, timeout=timeout)
+
+
+def cut(binlog: BinlogFile, _: Clearance, size: int) -> None:
+    """Cut a binary log off after `size` bytes. Raises OSError."""
+    binlog.truncate(size)
+
+
+def delete(path: Path, _: Clearance) -> None:
+    """Delete one of mysqld's data files. Raises OSError."""
+    path.unlink()

@@ -1,0 +1,173 @@
+"""Rule R16: nobody goes backwards unnoticed.
+
+A controller remembers the most that its mysqld has held. If mysqld holds less later, it has forgotten, whatever the
+cause. The leader remembers what the primary has committed, and promotes nobody who lacks any of it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.accepted_loss import FLAG
+from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.group_view import GroupState
+from raftctl.cluster.gtid import GTIDSet, Interval
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner import actions as do
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.view import ClusterView
+
+replace = msgspec.structs.replace
+
+FRESH_SECONDS: Final = 2.0  # a receiver that could not connect this recently has received nothing since
+_SHOWN_MAX: Final = 200  # characters of a GTID set in a message
+_CHANGE_THE_RELAY_LOG: Final = (do.PointTo, do.ForgetSource, do.ClearDelay, do.DiscardRelayLog, do.Rebuild)
+
+
+# --- a member -----------------------------------------------------------------------------------------
+
+
+class Held(msgspec.Struct, frozen=True):
+    """What a mysqld has held. The controller stores it, and an older copy is still true.
+
+    `received`: not executed yet, and perhaps acknowledged. `lost`, `forgot`: as in the member's report.
+    `promoted`: the incarnation and epoch in which the member last became the primary."""
+
+    executed: GTIDSet = GTIDSet()
+    received: GTIDSet = GTIDSet()
+    lost: GTIDSet = GTIDSet()
+    forgot: bool = False
+    promoted: tuple[int, int] = (0, 0)
+
+
+class HighWater:
+    """Compares each observation with `held`. Times are monotonic seconds."""
+
+    def __init__(self, held: Held) -> None:
+        self.held = held
+        self._last: tuple[int, MySQLObservation, float] | None = None  # None after raftctl has changed the relay log
+        self._has_started = False  # raftctl has started the receiver since then
+
+    def note(self, state: ClusterState, me: str, session: int, seen: MySQLObservation, now: float) -> str:
+        """Take an observation. Return how mysqld has gone backwards since the last one, "" if it has not."""
+        if state.phase is Phase.UNINITIALIZED:
+            return ""
+        if state.primary == me and (state.incarnation, state.epoch) > self.held.promoted:
+            self.held = Held(promoted=(state.incarnation, state.epoch))  # now the required GTIDs say what it must have
+        held, executed = self.held, seen.gtid_executed
+        lost = held.executed - executed
+        dropped = held.received - executed - seen.gtid_received
+        is_broken = self._is_broken(session, seen, now)
+        self._last, self._has_started = (session, seen, now), False
+        received = seen.gtid_received if seen.semi_sync.replica_enabled else held.received - dropped
+        forgot = held.forgot or bool(lost or dropped) or is_broken
+        self.held = Held(executed, received - executed, held.lost | lost, forgot, held.promoted)
+        if seen.group is not None and seen.group.state is GroupState.ONLINE and seen.group.has_majority and forgot:
+            self.caught_up()
+        if lost or dropped:
+            what = "executed" if lost else "received"
+            return f"mysqld no longer has {(lost or dropped).count()} transactions that it had {what}"
+        return "somebody has reset its relay log" if is_broken else ""
+
+    def _is_broken(self, session: int, seen: MySQLObservation, now: float) -> bool:
+        """Whether the relay log was reset, and may have had acknowledged writes that no observation has shown."""
+        if self._last is None:
+            return False
+        last_session, last, at = self._last
+        channel = last.channel
+        if last_session != session or channel is None or not last.semi_sync.replica_enabled:
+            return False
+        was_idle = channel.receiver is ReceiverState.OFF or channel.cannot_connect
+        if was_idle and not self._has_started and now - at < FRESH_SECONDS:
+            return False
+        return seen.channel is None or not last.gtid_received <= seen.gtid_received
+
+    def begins(self, action: do.Action) -> None:
+        """Record what raftctl does on purpose."""
+        self._has_started |= isinstance(action, do.StartReceiver)
+        if isinstance(action, _CHANGE_THE_RELAY_LOG):
+            self._last = None
+        if isinstance(action, do.DiscardRelayLog):
+            self.held = replace(self.held, received=GTIDSet())
+
+    def caught_up(self) -> None:
+        self.held = replace(self.held, lost=GTIDSet(), forgot=False)
+
+    def replaced(self) -> None:
+        """Record that a CLONE replaces the data."""
+        self.held, self._last = Held(promoted=self.held.promoted), None
+
+
+def stranded(state: ClusterState, me: str, seen: MySQLObservation, reports: Mapping[str, MemberReport]) -> GTIDSet:
+    """Return what the primary `seen` has outside its binary logs, and no replica of the sync set has."""
+    others = [reports[m] for m in state.sync_set if m != me and m in reports]
+    alone = seen.gtid_purged if any(report.observation for report in others) else GTIDSet()
+    for report in others:
+        if alone and (theirs := report.observation):
+            alone = alone - theirs.gtid_executed - theirs.gtid_received - report.harmless
+    # The replicas' reports are a moment old. So the primary's newest writes may be purged, and still be on the way.
+    newest = [gap for gap in alone.restrict(seen.server_uuid).intervals() if not _has_later(others, gap)]
+    return alone - GTIDSet(newest)
+
+
+def _has_later(reports: Iterable[MemberReport], gap: Interval) -> bool:
+    return any(report.on_disk.has(gap.uuid, gap.last + 1, gap.tag) for report in reports)
+
+
+def needs_purged(state: ClusterState, me: str, seen: MySQLObservation, reports: Mapping[str, MemberReport]) -> bool:
+    """Whether every other member of the MySQL group has purged binary logs that this one needs."""
+    others = [found for m in state.sync_set if m != me and m in reports and (found := reports[m].observation)]
+    donors = [other for other in others if other.group is not None and other.group.state is GroupState.ONLINE]
+    return bool(donors) and not any(donor.gtid_purged <= seen.holds for donor in donors)
+
+
+# --- the leader ---------------------------------------------------------------------------------------
+
+
+def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
+    """Return what the primary is known to have committed. In a change of primary, the previous one counts."""
+    seen = view.members.get(state.primary or state.previous_primary)
+    if seen is None:
+        return GTIDSet()
+    its_epoch = (state.incarnation, state.epoch if state.primary else state.epoch - 1)
+    heard = seen.committed if seen.committed_in == its_epoch else GTIDSet()
+    # A promotion ends the member's own doubts, so only a report from after it counts.
+    is_current = seen.report.version == state.version if state.primary else seen.report.epoch >= its_epoch[1]
+    told = seen.report.lost | seen.report.stranded if is_current else GTIDSet()
+    return (heard | told) - seen.report.harmless
+
+
+def missing_text(state: ClusterState, view: ClusterView, reports: Collection[MemberReport]) -> str:
+    """Name what the primary has committed, and these members together lack. "" if there is nothing."""
+    missing = GTIDSet() if state.is_async else committed(state, view)
+    for report in reports:
+        missing = missing - report.on_disk - report.harmless
+    if not missing:
+        return ""
+    primary, names = state.primary or state.previous_primary, " or ".join(report.member for report in reports)
+    return (
+        f"{primary} has committed {missing.count()} transactions that are not on {names}: {str(missing)[:_SHOWN_MAX]}"
+    )
+
+
+def would_lose(state: ClusterState, view: ClusterView, reports: Collection[MemberReport]) -> Refusal | None:
+    """Refuse a failover to these members if together they lack what the primary has committed."""
+    if not (what := missing_text(state, view, reports)):
+        return None
+    primary = state.primary or state.previous_primary
+    start = "" if view.up(state, primary) else f" Start {primary} to lose nothing."
+    return Refusal(Reason.WOULD_LOSE_WRITES, f"{what}.{start} To go on without them, run `{FLAG}`", primary)
+
+
+def accepting_loss(view: ClusterView) -> ClusterView:
+    """Return `view` without all doubts of rules R13 and R16: a person has accepted the loss."""
+
+    def trusted(report: MemberReport) -> MemberReport:
+        mysql = report.mysql and replace(report.mysql, stranded=GTIDSet())
+        return replace(report, forgot=False, lost=GTIDSet(), mysql=mysql)
+
+    members = {m: replace(seen, report=trusted(seen.report), committed=GTIDSet()) for m, seen in view.members.items()}
+    return replace(view, members=members)

@@ -1,0 +1,84 @@
+"""Rule R17: what follows from the rehearsals of a failover.
+
+Each controller regularly asks the other data members for their binary logs, as its mysqld would after a failover
+(`controller/mysqld/rehearsals.py`). A *path* is one member following another one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.facts import MemberReport, PathFailure
+from raftctl.cluster.fitness_issues import describe_path
+from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
+from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.planner.actions import RepairAccounts
+from raftctl.planner.view import UP_STATES, ClusterView
+
+# mysqld has answered, but not about the account: too many connections, shutdown, binary logs, offline_mode.
+_NOT_THE_ACCOUNT: Final = frozenset({0, 1040, 1053, 1236, 3032, *CLIENT_ERRORS})
+
+
+def failures(state: ClusterState, reports: Mapping[str, MemberReport], source: str) -> dict[str, PathFailure]:
+    """Return the data members that could not follow `source`. It is among them if raftctl cannot log in there."""
+    told = {m: reports[m].failed_paths.get(source) for m in state.data_members if m in reports}
+    return {m: failure for m, failure in told.items() if failure is not None}
+
+
+def lasting_failures(state: ClusterState, reports: Mapping[str, MemberReport], source: str) -> dict[str, PathFailure]:
+    return {m: failure for m, failure in failures(state, reports, source).items() if failure.lasts}
+
+
+def failures_in(state: ClusterState, view: ClusterView, source: str) -> dict[str, str]:
+    """Like `lasting_failures`, for the members that report. Each has a whole sentence."""
+    reports = {m: report for m in state.data_members if (report := view.report(state, m))}
+    return {m: describe_path(m, source, failure) for m, failure in lasting_failures(state, reports, source).items()}
+
+
+def can_serve(state: ClusterState, view: ClusterView, candidate: str, *, if_all_return: bool = False) -> bool:
+    """Whether the rehearsals let enough members acknowledge the candidate's writes. The primary may be one of them.
+
+    `if_all_return`: also count the members that are down."""
+    reports = {m: report for m in state.data_members if (report := view.up(state, m))}
+    failed = failures(state, reports, candidate)
+    able = [m for m in (state.data_members if if_all_return else reports) if m not in failed]
+    return candidate in able and len(able) > wanted_acks(state, able)
+
+
+def repair(
+    state: ClusterState, me: str, own: Mapping[str, PathFailure], reports: Mapping[str, MemberReport]
+) -> RepairAccounts | None:
+    """Return the repair of the accounts that this mysqld has refused. Those in `state.locked` stay as they are."""
+    if state.phase is not Phase.STEADY:
+        return None
+    told = {m: reports[m].failed_paths.get(me) for m in state.members if m in reports} | {me: own.get(me)}
+    refused = sorted(m for m, failure in told.items() if failure and failure.code not in _NOT_THE_ACCOUNT)
+    members = tuple(m for m in refused if m != me and m not in state.locked)
+    return RepairAccounts(members, own=me in refused) if members or me in refused else None
+
+
+def twin(state: ClusterState, me: str, seen: MySQLObservation | None, reports: Mapping[str, MemberReport]) -> str:
+    """Say which member has this server's UUID or id, if this one must give way. No rehearsal shows that.
+
+    A replica gives way to the primary, an async member to a data member, and else the later name to the earlier."""
+    primary = state.primary or state.previous_primary
+    if seen is None or state.engine is Engine.GROUP or me not in state.members:  # a group refuses the second one
+        return ""
+
+    def rank(name: str) -> tuple[bool, bool, str]:
+        return name != primary, name not in state.data_members, name
+
+    for name, report in sorted(reports.items()):
+        other = report.observation
+        if other is None or report.mysql is None or report.mysql.state not in UP_STATES:
+            continue
+        if name not in state.members or rank(name) >= rank(me):
+            continue
+        if other.server_uuid == seen.server_uuid:
+            fix = "delete auto.cnf in its data directory, and restart mysqld"
+            return f"it has the server_uuid of {name}, so only one of them can replicate. To fix it: {fix}"
+        if other.server_id == seen.server_id:
+            fix = "give it another one with SET GLOBAL, and in its option file"
+            return f"it has the server_id of {name}, so it would skip that member's transactions. To fix it: {fix}"
+    return ""
