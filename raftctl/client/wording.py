@@ -96,7 +96,7 @@ def kept_data(status: ClusterStatus) -> list[str]:
     """Return a line for each copy that raftctl has made before it erased data."""
     lines = []
     for row in status.members:
-        kept = row.mysql.kept if row.mysql else ()
+        kept = (row.mysql.kept if row.mysql else None) or ()
         if row.mysql is not None and row.mysql.saved:
             lines.append(f"{row.name}: removed transactions are saved in {row.mysql.saved}")
         for one in kept:

@@ -12,9 +12,9 @@ FLAG: Final = "raftctl failover --accept-data-loss"
 _AUTOMATIC: Final = "raftctl"
 
 
-def failover_acceptance(epoch: int, *, by: str, why: str) -> Record:
-    """Return the entry that lets the failover of `epoch` promote a member that may lack acknowledged writes."""
-    return Record(kind=Event.LOSS_ACCEPTED, member="", epoch=epoch, why=why, detail={"failover": epoch}, by=by)
+def failover_acceptance(primary: str, epoch: int, *, by: str, why: str) -> Record:
+    """Return the entry that lets the failover of `epoch` promote a member that may lack writes of `primary`."""
+    return Record(kind=Event.LOSS_ACCEPTED, member=primary, epoch=epoch, why=why, detail={"failover": epoch}, by=by)
 
 
 def accepts_failover(state: ClusterState) -> bool:
@@ -39,5 +39,6 @@ def accepts_rebuild(state: ClusterState, member: str) -> bool:
         return False
     requests = (Event.BEGIN_REBUILD, Event.LOSS_ACCEPTED, Event.ADD_MEMBER)
     ends = (Event.COMPLETE_REBUILD, Event.COMPLETE_JOIN)
-    last = next((e for e in reversed(state.history) if e.member == member and e.kind in (*requests, *ends)), None)
+    about_it = (e for e in reversed(state.history) if e.member == member and "failover" not in e.detail)
+    last = next((entry for entry in about_it if entry.kind in (*requests, *ends)), None)
     return last is not None and last.kind in requests and last.by != _AUTOMATIC

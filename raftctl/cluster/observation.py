@@ -13,6 +13,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.readers import Reader
 
 CLIENT_ERRORS = range(2000, 3000)  # errors of MySQL's client library: no server answered
+NO_ANSWER = (2003, 2013)  # CR_CONN_HOST_ERROR, CR_SERVER_LOST
 TOO_MANY_CONNECTIONS = 1040
 RELAY_LOG_UNREADABLE = (13121, 1594)  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients
 APPLIER_FATAL = 13117  # ER_SERVER_REPLICA_FATAL_ERROR has many causes
@@ -58,6 +59,12 @@ class Channel(msgspec.Struct, frozen=True):
 
         A refused login does not count: the source has answered."""
         return self.receiver is ReceiverState.CONNECTING and self.receiver_error_code in CLIENT_ERRORS
+
+    @property
+    def is_shut_out(self) -> bool:
+        """Whether the receiver tries to connect, and the source does not answer or refuses it."""
+        code = self.receiver_error_code
+        return self.receiver is ReceiverState.CONNECTING and (code in NO_ANSWER or code not in CLIENT_ERRORS)
 
     @property
     def finds_no_connection(self) -> bool:

@@ -186,7 +186,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     restart_pending: tuple[str, ...] | None = None
     delay_seconds: int | None = None
     commits_wait_seconds: float | None = None
-    kept: tuple[Kept, ...] = ()
+    kept: tuple[Kept, ...] | None = None
     still_seconds: float | None = None
 
 

@@ -12,7 +12,6 @@ import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
 
@@ -110,8 +109,7 @@ class ReportBook:
         if primary is None or primary.mysql is None or primary.mysql.state is not MySQLState.PRIMARY:
             return None
         channel = report.observation.channel if report.observation else None
-        is_trying = channel is not None and channel.receiver is ReceiverState.CONNECTING
-        if not (channel and is_trying and channel.source == state.members[state.primary].mysql):
+        if not (channel and channel.is_shut_out and channel.source == state.members[state.primary].mysql):
             return None
         if report.member in (*state.locked, *primary.locked):
             return None

@@ -69,7 +69,10 @@ def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequ
     if state.phase is Phase.FAILOVER:
         verdict = rules.decide(state, trusted)
         if accepts and verdict.command is not None:
-            return RequestPlan(failover_acceptance(state.epoch, by=by, why=loss), (loss, "the failover goes on"))
+            return RequestPlan(
+                failover_acceptance(state.previous_primary, state.epoch, by=by, why=loss),
+                (loss, "the failover goes on"),
+            )
         return [Refusal(Reason.CHANGE_UNDER_WAY, "a failover is in progress"), *verdict.refusals]
     change = rules.request_failover(state, trusted, target=request.target or "", by=by, accepts_loss=accepts)
     if isinstance(change, list):
@@ -77,7 +80,9 @@ def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequ
     steps = rules.steps_of_change(state, change)
     if not accepts or isinstance(change, BeginSwitchover):
         return RequestPlan(change, steps, change.target)
-    return RequestPlan(change, (loss, *steps), change.target, failover_acceptance(state.epoch + 1, by=by, why=loss))
+    return RequestPlan(
+        change, (loss, *steps), change.target, failover_acceptance(state.primary, state.epoch + 1, by=by, why=loss)
+    )
 
 
 def plan_stop(state: ClusterState, view: ClusterView, by: str) -> RequestPlan | list[Refusal]:

@@ -60,7 +60,9 @@ class Stored:
         """Every value in `written` is in `found`, which may have more fields."""
         if isinstance(written, dict):
             for key, value in written.items():
-                name = FORMAT_1.get(key, key) if self.is_format_1 else key
+                if not path.count(".json.") and key in ("format", "written_by") and key not in found:
+                    continue  # these describe the file
+                name = FORMAT_1.get(key, key) if self.is_format_1 or key not in found else key  # 1.1.0 prints both
                 assert name in found, f"{path}.{name} is lost"
                 self.assert_whole(found[name], value, f"{path}.{name}")
         elif isinstance(written, list):
@@ -159,7 +161,7 @@ def test_the_files_of_the_state_directory_open_whole(stored: Stored, member: str
     stored.assert_read(MembersFile(state).load(), f"{member}/state/members.json")
     if member != "w1":
         stored.assert_read(pre_start_protocol.remembered(state), f"{member}/state/mysqld.json")
-    owner = incarnation.LogOwner(**json.loads(stored.written[f"{member}/state/log.json"]))
+    owner = msgspec.json.decode(stored.written[f"{member}/state/log.json"], type=incarnation.LogOwner)
     log = state / "raft" / "raft.wal"
     aside = log.rename(state / "aside")
     try:

@@ -426,7 +426,7 @@ class Mysqld:
     def observe(self, *, clients: int, now: float = 0.0, donates: bool = False) -> MySQLObservation:
         return MySQLObservation(
             server_uuid=self.uuid,
-            server_id=1,
+            server_id=int(self.name.removeprefix("db")),
             version="8.4.0",
             read_only=self.read_only,
             super_read_only=self.super_read_only,

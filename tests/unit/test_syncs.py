@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import json
 import os
+import tempfile
 from pathlib import Path
 from typing import Any, cast
 
@@ -120,8 +121,11 @@ def test_the_old_uuid_is_gone_for_good_before_the_binary_log_is_cut(tmp_path: Pa
     files = made.data_directory(tmp_path, made.binlog(GTIDSet(), [kept, lacking]))
     names = {entry.name for entry in tmp_path.iterdir()}
     assert "auto.cnf" in names
-    with unacknowledged.last_binlog(files) as binlog, recorded_syncs() as synced:
-        unacknowledged.apply(binlog, unacknowledged.plan_cut(binlog, GTIDSet.parse(f"{A}:1")), files)
+    with unacknowledged.last_binlog(files) as binlog, tempfile.TemporaryDirectory() as aside:
+        plan = unacknowledged.plan_cut(binlog, GTIDSet.parse(f"{A}:1"))
+        saved = unacknowledged.save(binlog, plan, Path(aside))
+        with recorded_syncs() as synced:
+            unacknowledged.apply(binlog, plan, files, saved)
     assert synced == [(tmp_path, names - {"auto.cnf"}), (binlog.path, made.binlog(GTIDSet(), [kept]))]
 
 

@@ -6,6 +6,7 @@ import msgspec
 
 from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import Cause
+from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.state import ClusterState
@@ -84,7 +85,7 @@ def silence_seconds(view: ClusterView, member: str) -> float:
 def unattached(state: ClusterState, view: ClusterView) -> str:
     """Say why commits cannot finish, if replicas try in vain to replicate from a primary that works. Else return "".
 
-    They hear its controller, so the network works. It may be a firewall, `max_connections`, TLS or an account."""
+    They hear its controller, so the network works. It may be a firewall, `max_connections` or an account."""
     replicas = [m for m in state.sync_set if m != state.primary and view.up(state, m)]
     shut_out = [m for m in replicas if view.members[m].shut_out_seconds >= SHUT_OUT_SECONDS]
     if not shut_out or len(replicas) - len(shut_out) >= state.required_acks:
@@ -98,8 +99,14 @@ def _shut_out(state: ClusterState, view: ClusterView, member: str) -> str:
     """Like `unattached`, but only if a failover would help. Else the replicas must be able to leave the sync set."""
     if member != state.primary or not (why := unattached(state, view)):
         return ""
-    helps = any(can_serve(state, view, m) for m in state.sync_set if m != member and view.up(state, m))
-    return why if helps and state.is_failover_automatic and not infeasible(state, view) else ""
+    replicas = [m for m in state.sync_set if m != member and view.up(state, m)]
+    # A primary that gives no answer may be cut off in both directions, so do not count on its acknowledgements.
+    channels = [channel for m in replicas if (channel := _channel_from(state, view, m, source=member))]
+    answers = any(channel.receiver_error_code and not channel.cannot_connect for channel in channels)
+    helps = any(can_serve(state, view, m) for m in replicas) and (answers or can_commit(state, replicas))
+    may_follow = state.is_failover_automatic and not infeasible(state, view)
+    is_held_back = not state.is_failover_automatic and state.settings.durability_policy == "strict"
+    return why if helps and (may_follow or is_held_back) else ""
 
 
 def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:

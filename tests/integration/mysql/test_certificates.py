@@ -16,6 +16,7 @@ from raftctl.hosts.bridge import as_socket
 from raftctl.mysql import clone, replication
 from raftctl.mysql.certificates import authority_file, expect, read_certificate
 from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
+from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.errors import ConnectFailed, UnknownServer
 from raftctl.mysql.observe import observe
 from tests.support.impostor import Impostor
@@ -101,7 +102,7 @@ def test_replication_and_clone_send_no_password_to_an_impostor(mysqld_factory: M
         wait_until(lambda: impostor.visits >= 2, what="the replica to try again")
         assert "certificate verify failed" in receiver_error(admin)
         with pytest.raises(MySQLError, match="3862"):  # ER_CLONE_DONOR
-            clone.clone_from(admin, stranger, timeout=DEADLINE_S)
+            clone.clone_from(admin, stranger, clear(NOTHING), timeout=DEADLINE_S)
         assert impostor.received == b""
         replication.point_to(admin, source, timeout=DEADLINE_S)
         replication.start_receiver(admin, timeout=DEADLINE_S)

@@ -9,6 +9,7 @@ import pytest
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.clone import AfterClone, clone_from, clone_progress, is_cloning, was_refused
+from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe import observe
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, follow, start_members, values
@@ -37,7 +38,7 @@ def test_a_rebuilt_server_has_everything_and_replicates(mysqld_factory: MySQLFac
         root.execute("SET GLOBAL super_read_only = ON")
     with db2.admin() as recipient:
         assert clone_progress(recipient) is None
-        assert clone_from(recipient, db1.as_source_of(db2), timeout=DEADLINE_S) is AfterClone.RESTARTS
+        assert clone_from(recipient, db1.as_source_of(db2), clear(NOTHING), timeout=DEADLINE_S) is AfterClone.RESTARTS
     assert db2.server.wait_exit() == 16
     db2.server.start()
     with db2.admin() as recipient, db1.admin() as donor:
@@ -61,7 +62,7 @@ def test_a_refused_clone_changes_nothing(mysqld_factory: MySQLFactory) -> None:
         source = donor.as_source_of(recipient)
         wrong_password = dataclasses.replace(source, password=Secret("wrong-password"))
         with pytest.raises(MySQLError) as error:
-            clone_from(conn, wrong_password, timeout=DEADLINE_S)
+            clone_from(conn, wrong_password, clear(NOTHING), timeout=DEADLINE_S)
         assert "wrong-password" not in str(error.value)
         after = observe(conn)
         assert after.super_read_only
@@ -76,7 +77,7 @@ def test_a_clone_that_a_restart_has_interrupted_is_not_in_progress(
     slow_down(donor, recipient)
     source = donor.as_source_of(recipient)
     with recipient.admin() as conn, recipient.admin() as watching, ThreadPoolExecutor(1) as thread:
-        copying = thread.submit(clone_from, conn, source, timeout=DEADLINE_S)
+        copying = thread.submit(clone_from, conn, source, clear(NOTHING), timeout=DEADLINE_S)
         wait_until(lambda: (p := clone_progress(watching)) and p.stage == "FILE COPY", what="the copy to begin")
         assert is_cloning(watching)
         recipient.server.kill()
@@ -92,11 +93,11 @@ def test_a_clone_that_fails_later_was_not_refused(mysqld_factory: MySQLFactory) 
     donor, recipient, other = start_members(mysqld_factory, "db1", "db2", "db3")
     slow_down(donor, recipient)
     with recipient.admin() as conn, recipient.admin() as watching, ThreadPoolExecutor(1) as thread:
-        copying = thread.submit(clone_from, conn, donor.as_source_of(recipient), timeout=DEADLINE_S)
+        copying = thread.submit(clone_from, conn, donor.as_source_of(recipient), clear(NOTHING), timeout=DEADLINE_S)
         wait_until(lambda: (p := clone_progress(watching)) and p.stage == "FILE COPY", what="the copy to begin")
         with other.admin() as refused:
             with pytest.raises(MySQLError):
-                clone_from(refused, donor.as_source_of(other), timeout=DEADLINE_S)
+                clone_from(refused, donor.as_source_of(other), clear(NOTHING), timeout=DEADLINE_S)
             assert was_refused(refused)
         watching.execute(f"KILL QUERY {conn.thread_id}")
         with pytest.raises(MySQLError):

@@ -13,6 +13,7 @@ import pytest
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.client import Connection
 from raftctl.mysql.clone import AfterClone, clone_from
+from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe import observe
 from raftctl.mysql.replication import (
     HEARTBEAT_SECONDS,
@@ -193,7 +194,9 @@ def test_a_rebuild_does_not_wait_for_a_half_received_transaction(mysqld_factory:
     ):
         write(source)
     with replica.admin() as admin:
-        assert clone_from(admin, source.as_source_of(replica), timeout=DEADLINE_S) is AfterClone.RESTARTS
+        assert (
+            clone_from(admin, source.as_source_of(replica), clear(NOTHING), timeout=DEADLINE_S) is AfterClone.RESTARTS
+        )
     assert replica.server.wait_exit() == 16
     replica.server.start()
     assert checksum(replica) == checksum(source)

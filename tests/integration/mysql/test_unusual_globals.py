@@ -13,6 +13,7 @@ from raftctl.mysql import accounts, application, blockers, fencing, replication,
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES
 from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.clone import AfterClone, clone_from, clone_progress
+from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.error_log import innodb_corruption
 from raftctl.mysql.errors import AccessDenied, ConnectFailed
 from raftctl.mysql.observe import observe
@@ -345,7 +346,7 @@ def test_an_ipv6_address_replicates_but_cannot_be_cloned_from(pair: list[MySQLMe
                 admin.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{spelling}:{source.port}",))
             assert refused.value.code == 3869
         with pytest.raises(MySQLError, match="IPv6"):
-            clone_from(admin, source, timeout=DEADLINE_S)
+            clone_from(admin, source, clear(NOTHING), timeout=DEADLINE_S)
         seen = observe(admin)
         assert seen.channel is not None
         assert (seen.channel.source, seen.channel.applier_running) == (f"[::1]:{source.port}", True)
@@ -358,7 +359,7 @@ def test_errors_show_the_servers_message_without_the_password(pair: list[MySQLMe
     source = dataclasses.replace(db1.as_source_of(db2), password=password)
     with db2.admin() as admin:
         for shown, call in (
-            ("Access denied", lambda: clone_from(admin, source, timeout=DEADLINE_S)),
+            ("Access denied", lambda: clone_from(admin, source, clear(NOTHING), timeout=DEADLINE_S)),
             ("32 characters", lambda: replication.point_to(admin, source, timeout=DEADLINE_S)),
             (r"near 'WRONG '\*\*\*'", lambda: admin.execute("CLONE WRONG %s", (password,))),
         ):
@@ -372,7 +373,7 @@ def test_clone(pair: list[MySQLMember]) -> None:
     db1, db2 = pair
     with db2.admin() as admin:
         donor = dataclasses.replace(db1.as_source_of(db2), host="LocalHost")
-        assert clone_from(admin, donor, timeout=DEADLINE_S) is AfterClone.RESTARTS
+        assert clone_from(admin, donor, clear(NOTHING), timeout=DEADLINE_S) is AfterClone.RESTARTS
     assert db2.server.wait_exit() == 16
     db2.server.start()
     with db2.admin() as admin:

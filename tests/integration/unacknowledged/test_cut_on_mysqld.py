@@ -113,8 +113,7 @@ def crash_with(member: MySQLMember, statements: list[str], kept: GTIDSet) -> GTI
 def cut(files: ServerFiles, keep: GTIDSet, directory: Path) -> unacknowledged.Cut:
     with unacknowledged.held_down(files), unacknowledged.last_binlog(files) as binlog:
         plan = unacknowledged.plan_cut(binlog, keep)
-        unacknowledged.save(binlog, plan, directory)
-        unacknowledged.apply(binlog, plan, files)
+        unacknowledged.apply(binlog, plan, files, unacknowledged.save(binlog, plan, directory))
         return plan
 
 

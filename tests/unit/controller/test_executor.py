@@ -21,6 +21,7 @@ from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark
 from raftctl.mysql import clone
 from raftctl.mysql.client import Endpoint
+from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.errors import NotVerified, StatementTimeout
 from raftctl.planner import actions as do
 from raftctl.secret import Secret
@@ -108,7 +109,7 @@ def _rebuild(directory: Path, state: ClusterState, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(executor, "_open", lambda: None)
     monkeypatch.setattr(executor, "_source", lambda _: None)
     with pytest.raises(MySQLError):
-        executor.carry_out(do.Rebuild("db2", "test"))
+        executor.rebuild("db2", clear(NOTHING))
 
 
 @pytest.mark.parametrize("error", [None, StillExiting("late")], ids=["it ends at once", "it ends late"])

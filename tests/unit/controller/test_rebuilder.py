@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase, Settings
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.member_questions import MemberQuestions
@@ -28,6 +28,21 @@ from tests.support.planner_builders import a_change, a_replica, a_state, gtids
 from tests.unit.controller.test_fencing_retries import reconciler_of
 
 
+class FullDisk:
+    """A keeper without room for a copy of the data directory."""
+
+    note = ""
+
+    def covered(self):
+        return None
+
+    def request(self, *_, **__):
+        raise OSError("no room")
+
+    def poke(self):
+        pass
+
+
 class Executor:
     """Its server has B:1-3, which the donor lacks. The binary log still has `left`."""
 
@@ -36,8 +51,8 @@ class Executor:
         self.cloned = False
         self.history: list[str] = []
 
-    def executed(self) -> GTIDSet:
-        return gtids("A:1-100,B:1-3")
+    def executed(self) -> tuple[GTIDSet, GTIDSet]:
+        return gtids("A:1-100,B:1-3"), GTIDSet()
 
     def foreign(self) -> GTIDSet:
         return GTIDSet()
@@ -50,7 +65,7 @@ class Executor:
             raise BinlogError(Path("binlog.000001"), Unreadable.ENCRYPTED, "is encrypted")
         return Saved("a file", lost & self._left)
 
-    def carry_out(self, _: do.Action) -> None:
+    def rebuild(self, *_: object) -> None:
         self.cloned = True
 
 
@@ -65,13 +80,14 @@ class Executor:
         ("", "", False, True, False),
         ("", "B:3", True, True, True),
         ("", "", True, True, True),
-        ("", "", False, False, True),
+        ("", "", False, False, False),
     ],
 )
 async def test_what_is_saved_nowhere_is_not_deleted(
     saved: str, left: str, given_up: bool, forced: bool, cloned: bool, tmp_path: Path
 ) -> None:
-    state = a_state(rebuilds={"db2": "uuid"} if given_up else {}, incarnation=1 + forced)
+    request = HistoryEntry(1, 0, "begin-rebuild", 1, "dba" if given_up else "raftctl", "db2")
+    state = a_state(rebuilds={"db2": "uuid"}, incarnation=1 + forced, history=(request,))
     executor = Executor(saved=saved, left=left)
     failure = await rebuild(state, executor, tmp_path)
     assert executor.cloned == cloned
@@ -147,6 +163,8 @@ async def test_a_lost_mysql_group_does_not_wait_for_the_end_of_a_clone(
     with ThreadPoolExecutor(1) as thread:
         rebuilder = Rebuilder(
             context=context,
+            keeper=FullDisk(),
+            lost=GTIDSet,
             clone_watch=clone_watch,
             executor=executor,
             acting=thread,
@@ -164,7 +182,7 @@ async def test_an_aborted_clone_ends_with_its_reason_and_is_not_repeated_at_once
     clone_watch, state = CloneWatch(tmp_path), a_state()
 
     class Hanging(Executor):
-        def carry_out(self, _: do.Action) -> None:
+        def rebuild(self, *_: object) -> None:
             clone_watch.sending("")
             sent.set()
             killed.wait(30)
@@ -180,6 +198,8 @@ async def test_an_aborted_clone_ends_with_its_reason_and_is_not_repeated_at_once
     with ThreadPoolExecutor(2) as threads:
         rebuilder = Rebuilder(
             context=context,
+            keeper=FullDisk(),
+            lost=GTIDSet,
             clone_watch=clone_watch,
             executor=executor,
             acting=threads,
@@ -213,6 +233,8 @@ async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: 
     with ThreadPoolExecutor(1) as thread:
         rebuilder = Rebuilder(
             context=context,
+            keeper=FullDisk(),
+            lost=GTIDSet,
             clone_watch=CloneWatch(directory),
             executor=executor,
             acting=thread,

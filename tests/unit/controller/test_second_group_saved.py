@@ -14,7 +14,6 @@ from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld import group_actions
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.planner import actions as do
 from raftctl.planner.group.record import GroupRecord
 from tests.support import binlog_files as made
 from tests.support.planner_builders import a_state, gtids
@@ -44,10 +43,10 @@ class Executor(ActionExecutor):
     def _open(self) -> Any:
         return None
 
-    def executed(self) -> GTIDSet:
-        return gtids("A:1-201")
+    def executed(self) -> tuple[GTIDSet, GTIDSet]:
+        return gtids("A:1-201"), GTIDSet()
 
-    def carry_out(self, action: do.Action, epoch: int = 0) -> None:
+    def rebuild(self, *_: object) -> None:
         """The CLONE changes nothing here, as after a failed attempt."""
 
 

@@ -38,9 +38,8 @@ def crashed(path: Path, *, numbers: tuple[int, ...] = NUMBERS, in_use: bool = Tr
 def cut(files: ServerFiles, keep: GTIDSet, *, save_to: Path | None = None) -> Cut:
     with unacknowledged.last_binlog(files) as binlog:
         plan = unacknowledged.plan_cut(binlog, keep)
-        if save_to is not None:
-            unacknowledged.save(binlog, plan, save_to)
-        unacknowledged.apply(binlog, plan, files)
+        with tempfile.TemporaryDirectory() as aside:
+            unacknowledged.apply(binlog, plan, files, unacknowledged.save(binlog, plan, save_to or Path(aside)))
         return plan
 
 

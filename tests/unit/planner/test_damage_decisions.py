@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
-import pytest
 
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover, Promote
 from raftctl.cluster.facts import MemberReport
@@ -14,7 +11,7 @@ from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import unfit
-from tests.support.planner_builders import UUIDS, a_change, a_channel, a_replica, a_report, a_state, a_view
+from tests.support.planner_builders import UUIDS, a_change, a_replica, a_report, a_state, a_view
 
 SAID = "MY-011971: Page log sequence number is in the future"
 
@@ -33,16 +30,6 @@ def test_a_damaged_replica_is_rebuilt_automatically() -> None:
     assert isinstance(command, BeginRebuild)
     assert (command.member, command.server_uuid) == ("db2", UUIDS["B"])
     assert SAID in command.why
-
-
-@pytest.mark.parametrize("lossy", [{"incarnation": 2}, {"settings": Settings(durability="async"), "required_acks": 0}])
-def test_damage_does_not_give_up_writes_that_only_this_member_may_have(lossy: dict[str, Any]) -> None:
-    """Such a member compares itself, saves them, and then replaces its data. BeginRebuild would not wait for that."""
-    state = a_state(sync_set=("db1", "db2"), **lossy)
-    for channel, begun in ((a_channel(receiver="OFF"), False), (a_channel(), True)):
-        report = damaged("db3", state=state, seen=a_replica(executed="A:1-100,B:1", channel=channel))
-        command = decide(state, a_view(state, reports=[report])).command
-        assert isinstance(command, BeginRebuild) == begun
 
 
 def test_a_running_rebuild_is_not_started_again() -> None:

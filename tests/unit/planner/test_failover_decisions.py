@@ -181,14 +181,16 @@ def without_a_connection(
 ) -> ClusterView:
     """A view in which db1 has no connection left for these replicas."""
     reports = [a_report(m, state=state, seen=a_replica(channel=FULL)) for m in members]
-    return a_view(state, reports=reports, receiving_ages=dict.fromkeys(members, seconds), listening=listening)
+    view = a_view(state, reports=reports, receiving_ages=dict.fromkeys(members, seconds), listening=listening)
+    shut_out = {m: msgspec.structs.replace(view.members[m], shut_out_seconds=min(seconds, listening)) for m in members}
+    return msgspec.structs.replace(view, members=view.members | shut_out)
 
 
 def test_a_primary_without_a_connection_for_its_replicas_is_failed_over() -> None:
     """Waiting commits keep their connections, so this would never end by itself."""
     command = consider_failover(STEADY, without_a_connection("db2", "db3"))
     assert isinstance(command, c.BeginFailover)
-    assert "max_connections" in command.why
+    assert "1040" in command.why
 
 
 @pytest.mark.parametrize(

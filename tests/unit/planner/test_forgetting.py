@@ -12,9 +12,10 @@ from raftctl.planner import actions as do
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.outlook import outlook
 from raftctl.planner.refusal import Reason
-from raftctl.planner.semi_sync.failover import choose, consider_failover, reconsider_target
+from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import continues_by_itself
 from raftctl.planner.semi_sync.local import decide_local
+from raftctl.planner.semi_sync.promotion import reconsider_target
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_failover, request_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.planner_builders import (

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, FollowGroup, Promote
-from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Engine, Pause, Phase, ServerCertificate, Settings
 from raftctl.planner import actions as do
@@ -372,19 +372,26 @@ def test_a_member_whose_group_hangs_is_restarted_unless_failover_is_off() -> Non
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
     seen = msgspec.structs.replace(OUTSIDE, read_only=False, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, group_stalled=True)
+    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, stall=Stall("commit", 60.0, ""))
     for state, ended in ((STATE, (do.LeaveGroup(kill=True),)), (paused, ()), (by_hand, ())):
         assert decide_local(state, "db1", seen, context).actions == ended
 
 
-@pytest.mark.parametrize("probes", [0, 1])
-def test_a_primary_finds_out_whether_its_group_works(probes: int) -> None:
+@pytest.mark.parametrize("is_due", [True, False])
+def test_a_primary_finds_out_whether_its_group_works(is_due: bool) -> None:
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
-    group = GroupView(OUTSIDE.server_uuid, members=(me,), waiting_commits=1, waiting_probes=probes)
-    seen = msgspec.structs.replace(OUTSIDE, group=group)
+    seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, commits_stalled=True)
-    assert decide_local(STATE, "db1", seen, context).actions == (() if probes else (do.FlushPendingAcks(),))
+    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, tests_commit=is_due)
+    assert decide_local(STATE, "db1", seen, context).actions == ((do.FlushPendingAcks(),) if is_due else ())
+
+
+@pytest.mark.parametrize("needs_purged", [True, False])
+def test_a_member_that_needs_purged_binary_logs_is_rebuilt_by_raftctl_and_not_by_mysql(needs_purged: bool) -> None:
+    proofs = Proofs(accounts=STATE.accounts, locked=(), primary_executed=OUTSIDE.holds)
+    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, needs_purged=needs_purged)
+    (action,) = decide_local(STATE, "db2", OUTSIDE, context).actions
+    assert isinstance(action, do.Rebuild) == needs_purged
 
 
 @pytest.mark.parametrize("elected", [False, True], ids=["before the election", "it is becoming read-only"])

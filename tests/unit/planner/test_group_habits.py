@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Pause, Phase, Settings
@@ -348,7 +348,7 @@ def test_writes_are_held_if_the_target_of_a_switchover_leaves() -> None:
 @pytest.mark.parametrize("held", [True, False], ids=["held", "it applies its backlog"])
 def test_a_held_primary_whose_group_hangs_is_restarted(held: bool) -> None:
     """No member can join it otherwise."""
-    context = a_context(group_stalled=True, writes_held=held)
+    context = a_context(stall=Stall("commit", 60.0, ""), writes_held=held)
     assert rules.decide_local(STATE, "db1", seen_in(ALONE, **CLOSED), context).actions == (KILL if held else ())
 
 

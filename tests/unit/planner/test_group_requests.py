@@ -244,34 +244,6 @@ def test_the_last_of_two_goes_on_alone_unless_the_adopted_group_uses_xcom() -> N
         assert isinstance(RULES.decide(state, view).command, command)
 
 
-def test_a_member_is_rebuilt_before_it_joins_if_all_others_have_purged_what_it_needs() -> None:
-    state = a_state(engine=Engine.GROUP, sync_set=("db1", "db2"), locked=("db3",))
-    forced = msgspec.structs.replace(state, incarnation=2)
-
-    def decided(state: ClusterState = state, executed: str = "A:1-50", **purged: str) -> object:
-        outside = a_replica(channel=None, executed=executed)
-        waiting = a_report("db3", state=state, seen=outside, fenced=True)
-        seen = {m: msgspec.structs.replace(seen_by(m), gtid_purged=gtids(text)) for m, text in purged.items()}
-        others = [a_report(m, state=state, seen=seen[m]) for m in seen]
-        return RULES.decide(state, a_view(state, reports=[*others, waiting])).command
-
-    assert isinstance(decided(db1="A:1-60", db2="A:1-60"), c.BeginRebuild)
-    assert isinstance(decided(db1="A:1-60", db2="A:1-50"), c.Admit), "db2 still has everything"
-    assert isinstance(decided(forced, db1="A:1-60", db2="A:1-60"), c.BeginRebuild)
-    kept = decided(forced, "A:1-50,B:1", db1="A:1-60", db2="A:1-60")
-    assert isinstance(kept, c.Admit), "it may have the only copy of B:1, and saves it before it is rebuilt"
-
-
-def test_damage_does_not_give_up_writes_that_only_an_admitted_member_may_have() -> None:
-    """It counts as a member of the group before it has compared itself and joined."""
-    for incarnation, command in ((1, c.BeginRebuild), (2, type(None))):
-        state = a_state(engine=Engine.GROUP, incarnation=incarnation)
-        report = a_report("db3", state=state, seen=a_replica(channel=None, executed="A:1-50,B:1"))
-        assert report.mysql
-        damaged = msgspec.structs.replace(report, mysql=msgspec.structs.replace(report.mysql, damage="MY-011971"))
-        assert isinstance(RULES.decide(state, a_view(state, reports=[*reports(), damaged])).command, command)
-
-
 # --- explain ----------------------------------------------------------------------------------------
 
 

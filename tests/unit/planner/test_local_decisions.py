@@ -768,7 +768,11 @@ def test_a_replica_whose_gtids_were_reset_is_not_promoted(executed: str, promise
 
 def test_every_action_occurs() -> None:
     used = {type(action) for case in CASES.values() for action in case.actions}
-    by_memory = {do.CommitEmpty, do.FreeGTIDs}  # see test_harmless.py and test_backoff.py
+    by_memory = {
+        do.CommitEmpty,
+        do.FreeGTIDs,
+        do.RepairAccounts,
+    }  # test_harmless.py, test_backoff.py, test_four_rules.py
     assert used == set(Action.__subclasses__()) - {do.GroupAction, *by_memory}
 
 

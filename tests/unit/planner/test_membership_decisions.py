@@ -12,7 +12,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole, Phase, Settings
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.leader import decide
@@ -157,7 +157,7 @@ REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
     ),
     "rebuild the primary": (Reason.ALREADY_PRIMARY, lambda: rebuild(STEADY, "db1")),
     "rebuild a witness": (Reason.NOT_A_DATA_MEMBER, lambda: rebuild(TWO, "w1")),
-    "rebuild twice": (Reason.ALREADY_UNDER_WAY, lambda: rebuild(REBUILDING, "db3")),
+    "rebuild twice": (Reason.ALREADY_UNDER_WAY, lambda: rebuild(requested_rebuild(), "db3")),
     "rebuild a leaving member": (Reason.ALREADY_UNDER_WAY, lambda: rebuild(LEAVING, "db3")),
     "rebuild a silent member": (Reason.NOT_REPORTING, lambda: rebuild(STEADY, "db3", missing=["db3"])),
     "rebuild a member whose mysqld is down": (Reason.MYSQLD_DOWN, lambda: rebuild(STEADY, "db3", reports=[DOWN])),
@@ -506,3 +506,7 @@ def test_the_name_of_a_removed_member_can_be_used_again() -> None:
     again = rules.request_add(state, member, by="dba")
     assert isinstance(again, c.AddMember)
     assert state.required_gtids == gtids("A:1-50")
+
+
+def requested_rebuild():
+    return msgspec.structs.replace(REBUILDING, history=(HistoryEntry(1, 0, "begin-rebuild", 1, "dba", "db3"),))

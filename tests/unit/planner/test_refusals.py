@@ -157,6 +157,7 @@ def test_every_reason_is_tested() -> None:
     # raised by Raft, by the leader that a member asks, and by the engine `group`
     others = {Reason.RAFT_REFUSED, Reason.NOT_PRIMARY, Reason.NOT_SUPPORTED}
     others.add(Reason.FLAPPING)  # raised by the leader's loop: test_leader_rounds.py
+    others |= {Reason.WOULD_LOSE_WRITES, Reason.PATH_FAILS}  # test_four_rules.py
     others.add(Reason.DRAINED)  # test_drain.py
     others.add(Reason.HOOK_REFUSED)  # test_switchover_hook.py
     assert tested == set(Reason) - others

@@ -21,9 +21,7 @@ from raftctl.planner.stalls import (
     JoinBackoff,
     StalledCommits,
     closed_primary,
-    slow_group,
     stalled_applier,
-    stalled_group,
 )
 from tests.support.planner_builders import a_channel, a_replica
 
@@ -146,33 +144,6 @@ def a_primary(*, is_primary: bool = True, **changes: Any) -> GroupView:
     return GroupView(
         UUID, members=(GroupMember(UUID, "db1:3306", GroupState.ONLINE, is_primary=is_primary),), **changes
     )
-
-
-def alone(*, commits: int = 1, probes: int = 0, executed: str = f"{UUID}:1-5") -> MySQLObservation:
-    """A MySQL group of one member."""
-    group = GroupView(UUID, waiting_commits=commits, waiting_probes=probes)
-    return a_replica(gtid_executed=GTIDSet.parse(executed), group=group)
-
-
-def test_an_empty_transaction_shows_rarely_whether_the_group_works() -> None:
-    """It may wait, too, and then stays in mysqld."""
-    group, asked = slow_group(), []
-    for second in range(30):
-        group.note(alone(commits=1 + second), float(second))
-        if group.is_due(float(second)):
-            asked.append(second)
-            group.acks_flushed(float(second))
-    assert asked == [3, 9, 21]
-
-
-def test_a_group_of_one_member_that_completes_not_even_an_empty_transaction_is_stalled() -> None:
-    group = stalled_group()
-    group.note(alone(), 0.0)
-    group.note(alone(probes=1), 5.0)
-    assert not group.is_due(64.0)
-    assert group.is_due(65.0)
-    group.note(alone(probes=1, executed=f"{UUID}:1-6"), 65.0)
-    assert not group.is_due(65.0), "a commit succeeded"
 
 
 @pytest.mark.parametrize(

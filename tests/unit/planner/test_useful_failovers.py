@@ -5,14 +5,15 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion
+from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase, Settings
 from raftctl.planner import actions as do
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
-from raftctl.planner.semi_sync.failover import choose, consider_failover, reconsider_target
+from raftctl.planner.semi_sync.failover import choose, consider_failover
+from raftctl.planner.semi_sync.promotion import reconsider_target
 from raftctl.planner.stalls import HANGING_SECONDS
 from tests.support.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
 
@@ -137,6 +138,6 @@ def test_the_old_primary_takes_over_from_one_that_cannot_apply():
 
     assert isinstance(decided(Phase.PROMOTING, ("db2", "db3")), CompletePromotion)
     assert decided(Phase.PROMOTING, ("db2", "db3"), error=0) is None
-    assert decided(Phase.STEADY, ("db2", "db3")) is None
+    assert decided(Phase.STEADY, ("db2", "db3")) == GrowSyncSet(based_on=10, member="db1")
     assert decided(Phase.STEADY, ("db1", "db2", "db3")).target == "db1"
     assert decided(Phase.STEADY, ("db1", "db2"), acks=0).target == "db1"
