@@ -64,7 +64,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `needs_rebuild`: why only a CLONE can repair this server, else "". Only members of the sync set report this.
     `incomplete`: a CLONE started here but did not finish. Treat the server as empty, whatever `observation` says.
     `commits_wait_seconds`: how long the same commits have been waiting for an acknowledgement.
-    `stranded`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16)."""
+    `unreplicated`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16)."""
 
     state: MySQLState
     observation: MySQLObservation | None = None
@@ -79,7 +79,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`)
     commits_wait_seconds: float = 0.0
     keeps_failing: bool = False  # `error` is about an action that the controller has repeated in vain
-    stranded: GTIDSet = GTIDSet()
+    unreplicated: GTIDSet = GTIDSet()
     stall: Stall | None = None
 
     @property
@@ -192,8 +192,8 @@ class MemberReport(msgspec.Struct, frozen=True):
         return self.mysql.damage if self.mysql else ""
 
     @property
-    def stranded(self) -> GTIDSet:
-        return self.mysql.stranded if self.mysql else GTIDSet()
+    def unreplicated(self) -> GTIDSet:
+        return self.mysql.unreplicated if self.mysql else GTIDSet()
 
     @property
     def stall(self) -> Stall | None:

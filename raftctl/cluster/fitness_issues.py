@@ -57,11 +57,11 @@ def data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) ->
     if (stall := report.stall) and stall.seconds >= STALLED_SECONDS:
         text = f"no write has finished for {stall.seconds:.0f} s: {stall.text}"
         yield Issue(IssueCode.WRITES_STALLED, state.primary, text)
-    if report.stranded:
+    if report.unreplicated:
         rebuilds = ", then ".join(f"`raftctl member rebuild {m}`" for m in state.data_members if m != state.primary)
         text = (
-            f"has {report.stranded.count()} transactions that no replica has and no binary log can deliver, as after "
-            f"loading a dump: {report.stranded}. To copy them to the replicas, run {rebuilds}"
+            f"has {report.unreplicated.count()} transactions that no replica has and no binary log can deliver, as after "
+            f"loading a dump: {report.unreplicated}. To copy them to the replicas, run {rebuilds}"
         )
         yield Issue(IssueCode.DATA_NOT_REPLICATED, state.primary, text)
 

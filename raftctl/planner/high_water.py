@@ -101,7 +101,7 @@ class HighWater:
         self.held, self._last = Held(promoted=self.held.promoted), None
 
 
-def stranded(state: ClusterState, me: str, seen: MySQLObservation, reports: Mapping[str, MemberReport]) -> GTIDSet:
+def unreplicated(state: ClusterState, me: str, seen: MySQLObservation, reports: Mapping[str, MemberReport]) -> GTIDSet:
     """Return what the primary `seen` has outside its binary logs, and no replica of the sync set has."""
     others = [reports[m] for m in state.sync_set if m != me and m in reports]
     alone = seen.gtid_purged if any(report.observation for report in others) else GTIDSet()
@@ -136,7 +136,7 @@ def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
     heard = seen.committed if seen.committed_in == its_epoch else GTIDSet()
     # A promotion ends the member's own doubts, so only a report from after it counts.
     is_current = seen.report.version == state.version if state.primary else seen.report.epoch >= its_epoch[1]
-    told = seen.report.lost | seen.report.stranded if is_current else GTIDSet()
+    told = seen.report.lost | seen.report.unreplicated if is_current else GTIDSet()
     return (heard | told) - seen.report.harmless
 
 
@@ -166,7 +166,7 @@ def accepting_loss(view: ClusterView) -> ClusterView:
     """Return `view` without all doubts of rules R13 and R16: a person has accepted the loss."""
 
     def trusted(report: MemberReport) -> MemberReport:
-        mysql = report.mysql and replace(report.mysql, stranded=GTIDSet())
+        mysql = report.mysql and replace(report.mysql, unreplicated=GTIDSet())
         return replace(report, forgot=False, lost=GTIDSet(), mysql=mysql)
 
     members = {m: replace(seen, report=trusted(seen.report), committed=GTIDSet()) for m, seen in view.members.items()}

@@ -37,7 +37,7 @@ from raftctl.planner.backoff import ActionBackoff, closes
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.harmless import Findings, amend, errant_for_old_leader
-from raftctl.planner.high_water import Held, HighWater, needs_purged, stranded
+from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicated
 from raftctl.planner.outside_acks import OutsideAcks
 from raftctl.planner.pace import RETRY_SECONDS, Pace
 from raftctl.planner.plans import LocalContext, LocalPlan
@@ -342,7 +342,7 @@ class Memory:
             facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
             # These belong to `last`.
             return msgspec.structs.replace(
-                facts, harmless=self.report.harmless, stranded=self._stranded(state, last, known)
+                facts, harmless=self.report.harmless, unreplicated=self._unreplicated(state, last, known)
             )
         errant = known.errant if state.primary != self._me else GTIDSet()
         unrepaired = errant_for_old_leader(state, self._me, known.findings.harmless, known.reports)
@@ -360,14 +360,14 @@ class Memory:
             saved=known.saved,
             commits_wait_seconds=self._commits.seconds,
             keeps_failing=bool(self._backoff.trouble(plan.note)),
-            stranded=self._stranded(state, seen, known),
+            unreplicated=self._unreplicated(state, seen, known),
             stall=known.stall,
         )
 
-    def _stranded(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
+    def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
         if seen is None or seen.group is not None or self._me != (state.primary or state.previous_primary):
             return GTIDSet()  # a MySQL group refuses SET GLOBAL gtid_purged
-        return stranded(state, self._me, seen, known.reports) - known.findings.harmless
+        return unreplicated(state, self._me, seen, known.reports) - known.findings.harmless
 
     def _error(self, plan: LocalPlan) -> str:
         waits = any(isinstance(action, Rebuild) for action in plan.actions)  # a failed rebuild may wait for an operator

@@ -137,8 +137,8 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
 
     The members are observed at different moments, so under load the primary always seems to have more. That does not
     count while commits wait for replicas, and a member that can take over keeps up with the primary."""
-    if stranded := view.members[state.primary].report.stranded:
-        return stranded.count()
+    if unreplicated := view.members[state.primary].report.unreplicated:
+        return unreplicated.count()
     successors = rules_for(state.engine).successors(state, view)
     safe = GTIDSet()
     for name in state.data_members:

@@ -212,7 +212,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.unsynced,
         report.forgot,
         report.failed_paths,
-        mysql.stranded,
+        mysql.unreplicated,
         mysql.stall is None,
         mysql.state,
         mysql.errant,

@@ -46,10 +46,10 @@ def undisturbed(hosts, stage):
     return stage.wait_healthy().epoch, [hosts.main_pid(name, "mysql") for name in MEMBERS]
 
 
-@pytest.mark.core
-def test_a_half_upgraded_cluster_fails_over_and_the_upgrade_goes_on(tmp_path):
-    old = Release(OLD, tmp_path)
-    with container_hosts(tmp_path, subnet="10.213.92") as hosts:
+@pytest.mark.parametrize(("version", "subnet"), [(OLD, 94), pytest.param("1.1.0", 92, marks=pytest.mark.core)])
+def test_a_half_upgraded_cluster_fails_over_and_the_upgrade_goes_on(tmp_path, version, subnet):
+    old = Release(version, tmp_path)
+    with container_hosts(tmp_path, subnet=f"10.213.{subnet}") as hosts:
         stage = install(hosts, old, engine="semi-sync")
         primary, history, begun = stage.healthy_primary(), stage.history(), []
 
@@ -62,8 +62,8 @@ def test_a_half_upgraded_cluster_fails_over_and_the_upgrade_goes_on(tmp_path):
         with stage.writing(patience=30) as writer:
             with pytest.raises(Interrupted):
                 bootstrap(stage.cluster.inventory, progress=stop_at_the_second_host)
-            half = {name: NEW if name == begun[0] else OLD for name in MEMBERS}
-            assert (running(stage), half[primary], writer.errors) == (half, OLD, [])
+            half = {name: NEW if name == begun[0] else version for name in MEMBERS}
+            assert (running(stage), half[primary], writer.errors) == (half, version, [])
             assert {name: hosts.sh(name, "raftctl --version").split()[1] for name in MEMBERS} == half
             assert f"{NEW} on {begun[0]}" in hosts.raftctl("status")
             assert json.loads(old.run("-i", str(hosts.inventory), "status", "-o", "json"))["health"] == "ok"

@@ -161,8 +161,8 @@ def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
 
 def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation:
     """Explain the worst case: each replica that receives may be the only one with the last write."""
-    if (primary := view.members.get(state.primary)) and primary.report.stranded and not state.is_async:
-        cause = f"no automatic failover: only {state.primary} has {primary.report.stranded.count()} transactions"
+    if (primary := view.members.get(state.primary)) and primary.report.unreplicated and not state.is_async:
+        cause = f"no automatic failover: only {state.primary} has {primary.report.unreplicated.count()} transactions"
         return Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(cause,), cause=cause)
     gone, level = (*lost, state.primary), _levelled(state, view)
     found = _failover(state, level, lost, _without(state, level, gone))
