@@ -60,8 +60,8 @@ def data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) ->
     if report.unreplicated:
         rebuilds = ", then ".join(f"`raftctl member rebuild {m}`" for m in state.data_members if m != state.primary)
         text = (
-            f"has {report.unreplicated.count()} transactions that no replica has and no binary log can deliver, as after "
-            f"loading a dump: {report.unreplicated}. To copy them to the replicas, run {rebuilds}"
+            f"has {report.unreplicated.count()} transactions that no replica has and no binary log can deliver, "
+            f"as after loading a dump: {report.unreplicated}. To copy them to the replicas, run {rebuilds}"
         )
         yield Issue(IssueCode.DATA_NOT_REPLICATED, state.primary, text)
 
