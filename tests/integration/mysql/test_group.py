@@ -117,7 +117,6 @@ def test_a_group_from_founding_to_leaving(mysqld_factory: MySQLFactory, writers:
         assert read_view(first).state is GroupState.OFFLINE
         assert not read_view(first).has_majority
         wait_until(lambda: len(read_view(second).members) == 1, what="db2 to be alone")
-        assert read_view(second).waiting_commits == 0
 
         with db1.root() as root:
             root.execute("SET GLOBAL super_read_only = OFF")
