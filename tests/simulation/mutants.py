@@ -1,4 +1,4 @@
-"""Break each rule of Raft on purpose: the simulation or a test must notice.
+"""Break each rule of Raft, and rules R15 to R18, on purpose: the simulation or a test must notice.
 
 `python -m tests.simulation.mutants [NAME...]` copies the package, breaks one rule at a time and prints who noticed: the
 first test that fails, or else the first seed of RAFT_SEEDS (a range). For the mutants in NAME, it always tries both.
@@ -26,6 +26,7 @@ class Mutant:
     module: str  # in raftctl
     old: str
     new: str
+    tests: str = ""  # for a rule outside Raft: the file that must notice
 
 
 MUTANTS = [
@@ -308,6 +309,21 @@ MUTANTS = [
         "term = max(recovered.hard_state.term, last.last_term)",
     ),
 ]
+RULES = "tests/unit/planner/test_four_rules.py"
+HIGH_WATER, REHEARSAL = "planner/high_water.py", "planner/rehearsal.py"
+MUTANTS += [
+    Mutant(
+        "R15: erase the only copy", "mysql/erasing.py", "and not accepted:", "and False:", "tests/unit/test_erasing.py"
+    ),
+    Mutant("R16: overlook older data", HIGH_WATER, "bool(lost or dropped) or", "bool(dropped) or", RULES),
+    Mutant("R16: overlook a shorter relay log", HIGH_WATER, "bool(lost or dropped) or", "bool(lost) or", RULES),
+    Mutant("R16: overlook a reset between two looks", HIGH_WATER, ") or is_broken", ")", RULES),
+    Mutant("R16: trust a member again at the next look", HIGH_WATER, "forgot = held.forgot or ", "forgot = ", RULES),
+    Mutant("R16: forget what the primary has committed", HIGH_WATER, "(heard | told)", "told", RULES),
+    Mutant("R16: ignore what only the primary has", HIGH_WATER, " | seen.report.unreplicated if", " if", RULES),
+    Mutant("R17: promote a member that nobody can follow", REHEARSAL, " if m not in failed]", "]", RULES),
+    Mutant("R17: repair an account that is locked on purpose", REHEARSAL, " and m not in state.locked", "", RULES),
+]
 POWER_CUT = (
     "tests/integration/raft/test_raft_power_cut.py"  # only as root; no other test notices a log that is not synced
 )
@@ -346,7 +362,7 @@ def noticed_by_tests(copy: Path, mutant: Mutant) -> str:
     places = ["tests/unit/consensus", "tests/scenarios/raft"]
     if mutant.module.startswith("raftnode/"):
         places = ["tests/unit/raftnode", POWER_CUT]
-    output = run(copy, "pytest", "-q", "-x", *places)
+    output = run(copy, "pytest", "-q", "-x", *([mutant.tests] if mutant.tests else places))
     failed = next((line for line in output.splitlines() if line.startswith("FAILED")), _last(output))
     return failed.removeprefix("FAILED ").partition(" - ")[0].rpartition("/")[2]
 
@@ -366,7 +382,7 @@ def main() -> int:
             break_rule(mutant, copy)
             tests = noticed_by_tests(copy, mutant)
             is_needed = bool(sys.argv[1:]) or tests in ("", UNFINISHED)
-            simulation = noticed_by_simulation(copy) if is_needed else "not needed"
+            simulation = "" if mutant.tests else noticed_by_simulation(copy) if is_needed else "not needed"
             print(f"| {mutant.name} | {simulation[:80] or UNFINISHED} | {tests or UNFINISHED} |", flush=True)
             if {simulation, tests} <= {"", UNFINISHED}:
                 unnoticed.append(mutant.name)

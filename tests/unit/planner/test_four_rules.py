@@ -73,6 +73,14 @@ def test_nobody_is_promoted_without_what_the_primary_has_committed_unless_a_pers
         assert isinstance(choose(accepted, view), c.Promote) == is_promoted
 
 
+def test_nobody_is_promoted_without_what_only_the_old_primary_has():
+    view = with_report(fenced(), "db1", epoch=1)
+    assert isinstance(choose(FAILOVER, view), c.Promote)
+    mysql = replace(view.members["db1"].report.mysql, unreplicated=gtids("B:1-500"))
+    refusals = choose(FAILOVER, with_report(view, "db1", mysql=mysql))
+    assert [refusal.reason for refusal in refusals] == [Reason.WOULD_LOSE_WRITES]
+
+
 def test_a_failed_rehearsal_ranks_a_candidate_last_and_forbids_no_failover():
     assert choose(FAILOVER, fenced()).target == "db2"
     assert choose(FAILOVER, with_report(fenced(), "db3", failed_paths=FIREWALL)).target == "db3"
