@@ -133,7 +133,9 @@ def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
     if seen is None:
         return GTIDSet()
     its_epoch = (state.incarnation, state.epoch if state.primary else state.epoch - 1)
-    heard = seen.committed if seen.committed_in == its_epoch else GTIDSet()
+    # One change of primary can take several epochs. Then the record counts if no later primary is known.
+    is_last = seen.committed_in >= max((state.incarnation, 0), *(other.committed_in for other in view.members.values()))
+    heard = seen.committed if seen.committed_in == its_epoch or (is_last and not state.primary) else GTIDSet()
     # A promotion ends the member's own doubts, so only a report from after it counts.
     is_current = seen.report.version == state.version if state.primary else seen.report.epoch >= its_epoch[1]
     told = seen.report.lost | seen.report.unreplicated if is_current else GTIDSet()

@@ -292,7 +292,8 @@ class Memory:
             needs_purged=bool(
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
             ),
-            is_hard_to_reach=group is not None and bool(rehearsal.lasting_failures(state, known.reports, self._me)),
+            is_hard_to_reach=group is not None
+            and any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me)),
         )
 
     def _make_report(

@@ -92,7 +92,7 @@ class ProgressWatch:
             self._test = asyncio.ensure_future(in_own_thread(self._test_innodb))
             if not self.commit_is_slow and (await asyncio.wait([self._test], timeout=LOOK_SECONDS / 2))[0]:
                 self._since = None
-            elif self._since is None:
+            else:  # the last test has finished, however slowly, so the time counts anew
                 self._since = now - LOOK_SECONDS
             self.stall = None
             return

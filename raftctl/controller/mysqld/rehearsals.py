@@ -108,7 +108,8 @@ class Rehearsals:
             if source == self._context.me:
                 own = dataclasses.replace(self._context.endpoint, program=WATCHER)
                 with connect(own, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                    if missing := missing_privileges(conn, profile_for(state.engine).admin_privileges):
+                    needed = profile_for(state.engine).admin_privileges  # a failover needs no others
+                    if missing := [name for name in missing_privileges(conn, needed) if name in needed]:
                         return AccessDenied(f"it lacks {', '.join(missing)}", code=_LACKS_PRIVILEGE)
             else:
                 with connect(self._endpoint(state, source), connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:

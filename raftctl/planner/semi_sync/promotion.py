@@ -82,4 +82,5 @@ def _may_join(state: ClusterState, view: ClusterView, member: str, primary: MySQ
     if report.mysql is None or report.mysql.incomplete or report.damage or report.lost or is_to_go(state, member):
         return False
     more = report.on_disk - primary.holds - state.required_gtids - report.harmless
-    return not more or (member == state.previous_primary and not state.may_lack_writes)
+    has_diverged = not primary.gtid_executed - view.members[state.primary].report.harmless <= report.on_disk
+    return not more or (member == state.previous_primary and not state.may_lack_writes and not has_diverged)

@@ -10,7 +10,7 @@ from raftctl.cluster.accepted_loss import accepts_rebuild, failover_acceptance, 
 from raftctl.cluster.facts import PathFailure, Stall
 from raftctl.cluster.state import Phase
 from raftctl.planner import actions as do
-from raftctl.planner.high_water import Held, HighWater
+from raftctl.planner.high_water import Held, HighWater, committed
 from raftctl.planner.refusal import Reason
 from raftctl.planner.rehearsal import repair
 from raftctl.planner.semi_sync.failover import choose, consider_failover
@@ -71,6 +71,14 @@ def test_nobody_is_promoted_without_what_the_primary_has_committed_unless_a_pers
     for epoch, is_promoted in ((FAILOVER.epoch, True), (FAILOVER.epoch - 1, False)):
         accepted = applied(FAILOVER, failover_acceptance("db1", epoch, by="dba", why=""))
         assert isinstance(choose(accepted, view), c.Promote) == is_promoted
+
+
+@pytest.mark.parametrize(("db2_was_primary_in", "counts"), [((0, 0), True), ((1, 2), False)])
+def test_what_a_primary_has_committed_counts_until_a_later_primary_commits(db2_was_primary_in, counts):
+    view = fenced(committed="A:1-101")
+    db2 = replace(view.members["db2"], committed_in=db2_was_primary_in)
+    found = committed(replace(FAILOVER, epoch=5), replace(view, members=view.members | {"db2": db2}))
+    assert found == gtids("A:1-101" if counts else "")
 
 
 def test_nobody_is_promoted_without_what_only_the_old_primary_has():
