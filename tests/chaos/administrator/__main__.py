@@ -1,0 +1,80 @@
+"""Do what an administrator can do, let the primary fail, and check raftctl's promises.
+
+Run `python -m tests.chaos.administrator --minutes 20 --seed 7` as root. It creates its own network namespaces and
+removes them. Exit codes: 1 if a promise is violated, 3 if only the test itself failed."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+import raftctl
+from tests.chaos.administrator.run import PROGRAM, Plan, Run, kind_named, listed_kinds, summary
+from tests.chaos.administrator.trial import FAILURES, WHOM
+from tests.chaos.run import tell
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog=PROGRAM, description=__doc__)
+    parser.add_argument("--minutes", type=float, default=Plan.minutes, help="no trial begins after this time")
+    parser.add_argument("--seed", type=int, help="of the run; with --only, of the trial [random]")
+    parser.add_argument("--engine", choices=("semi-sync", "group"), default=Plan.engine)
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a cluster setting")
+    parser.add_argument("--notice", type=float, default=Plan.notice_seconds, help="seconds from action to failure")
+    parser.add_argument("--only", action="append", default=[], metavar="KIND", help="one trial; also variable:A,B")
+    parser.add_argument("--matching", default="", metavar="REGEX", help="draw only kinds with such a name")
+    parser.add_argument("--whom", choices=WHOM, default="", help="whom the action hits [drawn]")
+    parser.add_argument("--failure", choices=FAILURES, default="", help="how the primary fails [drawn]")
+    parser.add_argument("--list", action="store_true", help="print the kinds, except the variables")
+    parser.add_argument("--directory", type=Path, help="an empty or new one for result.json and logs [a temporary one]")
+    return parser
+
+
+def main() -> int:
+    parser = _parser()
+    options = parser.parse_args()
+    if options.list:
+        print("\n".join(kind.name for kind in listed_kinds(options.engine)))
+        return 0
+    if unknown := [name for name in options.only if kind_named(name, options.engine) is None]:
+        parser.error(f"{unknown[0]} is no kind of action with the engine {options.engine}; see --list")
+    if os.geteuid() != 0:
+        parser.error("network namespaces need root")
+    plan = Plan(
+        seed=random.randrange(10**6) if options.seed is None else options.seed,
+        minutes=options.minutes,
+        engine=options.engine,
+        settings=tuple(options.set),
+        notice_seconds=options.notice,
+        only=tuple(options.only),
+        matching=options.matching,
+        whom=options.whom,
+        failure=options.failure,
+    )
+    directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-admin-"))
+    directory.mkdir(parents=True, exist_ok=True)
+    if (directory / "result.json").exists():
+        parser.error(f"{directory} has the result of another run; choose an empty directory")
+    # The controllers start in another directory, and must run the same raftctl as this program.
+    checkout = str(Path(raftctl.__file__).resolve().parents[1])
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (checkout, os.environ.get("PYTHONPATH"))))
+    os.environ.pop("COLUMNS", None)  # `status` would wrap the advice
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the cluster then, too
+    tell(f"seed {plan.seed}, engine {plan.engine}, raftctl of {checkout}, results in {directory}")
+    run = Run(plan, directory, tell)
+    try:
+        run.run()
+    finally:
+        print(summary(run.outcomes))
+    if any(outcome.violations for outcome in run.outcomes):
+        return 1
+    return 3 if not run.outcomes or any(outcome.error for outcome in run.outcomes) else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

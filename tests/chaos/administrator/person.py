@@ -1,0 +1,151 @@
+"""A person who knows what they did, reads `raftctl status`, and does what it says."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final, Protocol
+
+from tests.chaos.administrator.promises import Healing, Problem, only_waiting
+
+POLL_SECONDS: Final = 1.0
+QUIET_SECONDS: Final = 10.0  # the person acts when the problems have been the same for so long
+WAIT_SECONDS: Final = 60.0  # and gives up then, if the advice is to wait
+GIVE_UP_SECONDS: Final = 30.0  # or then, if all advice has been followed
+TOTAL_SECONDS: Final = 240.0
+
+_PROBLEM: Final = re.compile(r"(\S+): (.*) \(([a-z0-9-]+)\)")
+_COMMAND: Final = re.compile(r"`(raftctl [^`]+)`")
+_STARTS: Final = re.compile(r"\bstart\b|host is up", re.IGNORECASE)
+_RESTARTS: Final = re.compile(r"\brestart (its )?mysqld\b", re.IGNORECASE)
+# Generous on purpose: whoever is told to look for a cause remembers what they have just done.
+_NAMES_A_CAUSE: Final = re.compile(
+    r"\b(cause|remove|repair|check|open|free|raise|end|turn|restore|correct|fix|look|see|undo|set|unlock|grant|renew"
+    r"|delete|give|install|allow|alter|reset|solved?)\b",
+    re.IGNORECASE,
+)
+_IF_LOST: Final = re.compile(r"\blost\b.*`", re.IGNORECASE)
+_ONLY_SHOWS: Final = ("status", "history", "check", "logs", "explain", "doctor")
+_DESTRUCTIVE: Final = ("rebuild", "remove", "force-members")
+
+
+@dataclasses.dataclass(frozen=True)
+class Step:
+    """`verb`: start, undo, restart or raftctl. `words`: the member to restart, or the arguments of raftctl."""
+
+    verb: str
+    words: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        return " ".join((self.verb, *self.words))
+
+
+class Terminal(Protocol):
+    """All that the person can see and do."""
+
+    def now(self) -> float: ...
+    def sleep(self, seconds: float) -> None: ...
+    def is_ok(self) -> bool: ...
+    def status(self) -> str: ...
+    def has_destroyed(self) -> bool: ...
+    def do(self, step: Step) -> str | None:
+        """Return what it printed, or None if there was nothing to do."""
+
+
+def heal(terminal: Terminal) -> Healing:
+    """Wait while the problems change. When they do not, take the next step of the advice."""
+    began = changed = acted = terminal.now()
+    seen: set[frozenset[tuple[str, str]]] = set()
+    tried: Counter[Step] = Counter()
+    taken: list[str] = []
+    hints: list[str] = []
+    while not terminal.is_ok():
+        problems, now = parse_status(terminal.status()), terminal.now()
+        if (state := frozenset((one.member, one.code) for one in problems)) not in seen:  # a circle is no progress
+            seen.add(state)
+            changed = now
+        quiet, is_waiting = now - max(changed, acted), only_waiting(problems)
+        if now - began > TOTAL_SECONDS or quiet > (WAIT_SECONDS if is_waiting else GIVE_UP_SECONDS):
+            return Healing(False, tuple(taken), tuple(problems), now - changed)
+        if quiet >= QUIET_SECONDS and not is_waiting:
+            for step in advised_steps(problems, hints, is_lost=terminal.has_destroyed()):
+                if tried[step] >= (2 if step.verb == "undo" else 1):
+                    continue
+                tried[step] += 1
+                if (output := terminal.do(step)) is None:
+                    continue
+                taken.append(str(step))
+                hints += output.splitlines()[-8:]  # a command that fails says what else to do
+                if not _only_shows(step):
+                    acted = terminal.now()
+                    break
+        terminal.sleep(POLL_SECONDS)
+    return Healing(True, tuple(taken))
+
+
+def parse_status(text: str) -> list[Problem]:
+    problems: list[Problem] = []
+    for line in map(str.rstrip, text.splitlines()):
+        if found := _PROBLEM.fullmatch(line):
+            problems.append(Problem(found[1], found[3], found[2]))
+        elif line.startswith("  -> ") and problems:
+            problems[-1] = dataclasses.replace(problems[-1], advice=line.removeprefix("  -> "))
+    return problems
+
+
+def advised_steps(problems: Sequence[Problem], hints: Sequence[str] = (), *, is_lost: bool = False) -> list[Step]:
+    """Return what the advice says, the mildest step first.
+
+    `hints`: lines that earlier commands printed. `is_lost`: whether advice for a member that is lost applies."""
+    steps: list[Step] = []
+    for problem in problems:
+        text = problem.advice or problem.text
+        prose = _COMMAND.sub("", text)
+        if _STARTS.search(prose):
+            steps.append(Step("start"))
+        if not problem.says_wait and _NAMES_A_CAUSE.search(prose):
+            steps.append(Step("undo"))
+        if _RESTARTS.search(prose):
+            steps.append(Step("restart", (problem.member,)))
+        steps += _commands(f"{problem.text}. {problem.advice}", is_lost=is_lost)
+    for hint in hints:
+        steps += _commands(hint, is_lost=is_lost)
+    return sorted(dict.fromkeys(steps), key=_severity)
+
+
+def _commands(text: str, *, is_lost: bool) -> Iterator[Step]:
+    for sentence in re.split(r"(?<=[^.]\.) ", text):
+        if _IF_LOST.search(sentence) and not is_lost:
+            continue
+        for command in _COMMAND.findall(sentence):
+            words = _without_inventory(shlex.split(command)[1:])
+            is_example = "--help" in words or any(re.fullmatch(r"[A-Z]+(\.\.\.)?", word) for word in words)
+            lowers_durability = "durability_policy=available" in words  # it lets writes go on, and heals nothing
+            if not is_example and not lowers_durability:
+                yield Step("raftctl", tuple(word for word in words if word != "--dry-run"))
+
+
+def _without_inventory(words: list[str]) -> list[str]:
+    if "-i" in words:
+        del words[words.index("-i") : words.index("-i") + 2]
+    return words
+
+
+def _only_shows(step: Step) -> bool:
+    return step.verb == "raftctl" and step.words[0] in _ONLY_SHOWS
+
+
+def _severity(step: Step) -> int:
+    if any(word in _DESTRUCTIVE for word in step.words):
+        return 4 + next(rank for rank, word in enumerate(_DESTRUCTIVE) if word in step.words)
+    return {"start": 0, "undo": 1, "restart": 2, "raftctl": 3}[step.verb]
+
+
+def arguments_for(step: Step, cluster: str) -> tuple[str, ...]:
+    """Return the command line that needs no terminal to confirm."""
+    if _only_shows(step) or {"--yes", "--confirm"} & set(step.words):
+        return step.words
+    return (*step.words, "--confirm", cluster) if step.words[0] == "force-members" else (*step.words, "--yes")
