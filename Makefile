@@ -13,7 +13,7 @@ READY := $(VENV)/.ready
 CHECKED := raftctl tests docs
 
 .PHONY: help demo test test-all lint types unit search quick core integration server older long simulate mutants \
-  bench bench-raft bench-hogs chaos docs reference pictures lock release add-release clean
+  bench bench-raft bench-hogs chaos chaos-admin docs reference pictures lock release add-release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -123,6 +123,9 @@ chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. PO
 	$(BIN)/python -m tests.chaos --minutes $(MINUTES) --nodes $(NODES) --witnesses $(WITNESSES) --set engine=$(ENGINE) \
 	  --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
 	  $(if $(filter-out no 0,$(VIP)),--vip) $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
+
+chaos-admin: $(READY) ## for MINUTES, from SEED: an administrator's action, then a failure of the primary; as root. ARGS=--help
+	$(BIN)/python -m tests.chaos.administrator --minutes $(MINUTES) --engine $(ENGINE) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 pictures: $(READY) ## record the pictures of the documentation again; needs Chromium
 	$(BIN)/python docs/pictures/draw.py
