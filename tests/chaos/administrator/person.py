@@ -14,7 +14,7 @@ from tests.chaos.administrator.promises import Healing, Problem, only_waiting
 POLL_SECONDS: Final = 1.0
 QUIET_SECONDS: Final = 10.0  # the person acts when the problems have been the same for so long
 WAIT_SECONDS: Final = 60.0  # and gives up then, if the advice is to wait
-GIVE_UP_SECONDS: Final = 30.0  # or then, if all advice has been followed
+GIVE_UP_SECONDS: Final = 45.0  # or then, if all advice has been followed
 TOTAL_SECONDS: Final = 240.0
 
 _PROBLEM: Final = re.compile(r"(\S+): (.*) \(([a-z0-9-]+)\)")
@@ -81,6 +81,7 @@ def heal(terminal: Terminal) -> Healing:
                 hints += output.splitlines()[-8:]  # a command that fails says what else to do
                 if not _only_shows(step):
                     acted = terminal.now()
+                    seen = {state}  # the repair may lead through earlier problems
                     break
         terminal.sleep(POLL_SECONDS)
     return Healing(True, tuple(taken))

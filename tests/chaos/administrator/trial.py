@@ -14,7 +14,7 @@ from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.services import Unit
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.layout import CLUSTER
-from tests.chaos.administrator.person import Step, arguments_for, heal
+from tests.chaos.administrator.person import Step, arguments_for, heal, parse_status
 from tests.chaos.administrator.promises import Check, Evidence, Healing, Rows, Violation, check_rows, violations
 from tests.chaos.administrator.rows import COMMAND_SECONDS, Ledger, MarkingWriter, census, note_destruction, run_check
 from tests.chaos.administrator.scene import Kind, Refused, Scene
@@ -190,6 +190,7 @@ class _Terminal:
 
     def __init__(self, scene: Scene) -> None:
         self._scene, self._stage = scene, scene.stage
+        self._codes = ""
 
     @staticmethod
     def output_of(stage: Stage, *arguments: str, timeout: float = COMMAND_SECONDS) -> str:
@@ -203,7 +204,12 @@ class _Terminal:
         return run_check(self._stage).is_ok
 
     def status(self) -> str:
-        return self.output_of(self._stage, "status")
+        text = self.output_of(self._stage, "status")
+        codes = ", ".join(f"{problem.member} {problem.code}" for problem in parse_status(text))
+        if codes != self._codes:
+            self._codes = codes
+            self._scene.say(f"status: {codes or 'no problem'}")
+        return text
 
     def has_destroyed(self) -> bool:
         return self._scene.has_destroyed

@@ -43,11 +43,12 @@ def why_left_out(name: str, value: str) -> str:
 
 
 def _is_dynamic(conn: Connection, name: str) -> bool:
+    """MySQL checks the assignments in order and makes none if one is wrong, as the second is."""
     try:
-        conn.execute(f"PREPARE probe FROM 'SET GLOBAL {name} = DEFAULT'")
+        conn.execute(f"SET GLOBAL {name} = DEFAULT, GLOBAL sync_binlog = 'no number'")
     except MySQLError as error:
         return error.code not in _NOT_GLOBAL_OR_READ_ONLY
-    return True
+    raise AssertionError("MySQL has accepted a text for sync_binlog")
 
 
 def candidates(name: str, value: str, least: str, most: str, draws: random.Random) -> list[str]:

@@ -134,7 +134,7 @@ def test_markers_are_found_in_all_files_that_status_names_and_in_no_other(tmp_pa
 
 def test_the_seed_decides_the_draw_and_each_kind_can_be_replayed() -> None:
     def first(seed: int) -> list[tuple[str, int]]:
-        kinds = drawn(Plan(seed), [f"v{number}" for number in range(200)])
+        kinds = drawn(Plan(seed), [f"v{number}" for number in range(400)])
         return [(kind.name, own) for kind, own in itertools.islice(kinds, 60)]
 
     assert first(1) == first(1) != first(2)
