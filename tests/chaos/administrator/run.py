@@ -42,7 +42,7 @@ class Plan:
     minutes: float = 10.0
     engine: str = "semi-sync"
     settings: tuple[str, ...] = ()
-    notice_seconds: float = 12.0
+    notice_seconds: float = 20.0  # more than the time between two rehearsals
     only: tuple[str, ...] = ()
     matching: str = ""
     whom: str = ""
