@@ -44,7 +44,12 @@ class Problem:
 
     @property
     def says_wait(self) -> bool:
-        return self.advice.lower().startswith("wait")
+        return self.advice.lower().startswith(("wait", "it returns"))
+
+    @property
+    def refers_to_others(self) -> bool:
+        """Whether it only follows from the other problems, and has no advice of its own."""
+        return "members that this line names" in self.advice or "the other lines" in self.advice
 
     def __str__(self) -> str:
         return f"{self.member}: {self.text} ({self.code})" + (f" -> {self.advice}" if self.advice else "")
@@ -121,7 +126,8 @@ def _check_advice(healing: Healing) -> list[Violation]:
 
 
 def only_waiting(problems: Sequence[Problem]) -> bool:
-    return bool(problems) and all(problem.says_wait for problem in problems)
+    own = [problem for problem in problems if not problem.refers_to_others]
+    return bool(own) and all(problem.says_wait for problem in own)
 
 
 def _some(markers: Collection[str]) -> str:

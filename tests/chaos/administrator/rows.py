@@ -69,9 +69,13 @@ class MarkingWriter:
             self._stop.wait(RETRY_SECONDS)
 
     def _write(self) -> None:
-        endpoint = self._stage.primary_endpoint()
-        if endpoint is None:
+        status = self._stage.status()
+        # A group elects a primary without the controllers. Then only that member's own line shows it.
+        serving = [row.name for row in status.members if row.mysql and row.mysql.state == "primary"]
+        primary = serving[0] if serving and status.primary not in serving else status.primary
+        if primary is None:
             raise MySQLError("no primary is known")
+        endpoint = self._stage.endpoint(primary)
         with connect(endpoint, connect_timeout=PATIENCE_SECONDS, timeout=PATIENCE_SECONDS) as conn:
             while not self._stop.wait(PAUSE_SECONDS):
                 marker, began = self._ledger.new_marker(), time.monotonic()

@@ -23,7 +23,7 @@ STOP_SECONDS: Final = 20.0
 _WRITE_ATTEMPTS: Final = 3  # the controller may turn super_read_only on again between two statements
 
 # Whom an action hits. A word that stands more often is drawn more often.
-ANYBODY: Final = ("primary", "primary", "primary", "replica", "replica", "replica", "replicas", "all")
+ANYBODY: Final = ("primary", "primary", "primary", "replica", "replica", "replicas", "replicas", "all")
 PRIMARY: Final = ("primary",)
 REPLICAS: Final = ("replica", "replicas")
 ONE: Final = ("primary", "replica")

@@ -14,6 +14,7 @@ from tests.chaos.administrator.scene import Kind, Refused, Scene
 from tests.chaos.administrator.statement_table import STATEMENTS, Statement
 
 UNLOGGED: Final = "SET sql_log_bin = 0"
+_ONLY_PREPARES: Final = frozenset({UNLOGGED, "STOP REPLICA", "START REPLICA"})
 _NO_SUCH_THREAD: Final = 1094
 
 
@@ -46,12 +47,13 @@ def _run_on(statement: Statement, scene: Scene, member: str) -> bool:
         # Several servers that each log the same change would only conflict with each other.
         if statement.writes and (len(scene.targets) > 1 or scene.draws("unlogged").random() < 0.3):
             _run(scene, conn, member, UNLOGGED, words, writes=False)
-        done = [_run(scene, conn, member, sql, words, writes=statement.writes) for sql in statement.sql.split("; ")]
-        if any(done) and statement.undo:
+        parts = statement.sql.split("; ")
+        done = [sql for sql in parts if _run(scene, conn, member, sql, words, writes=statement.writes)]
+        if done and statement.undo:
             scene.to_undo(functools.partial(_undo, statement, scene, member, words))
         if statement.stays_open:
             scene.to_undo(scene.sessions.enter_context(session.pop_all()).close)
-        return any(done)
+        return bool(set(done) - _ONLY_PREPARES) or len(done) == len(parts)
 
 
 def _run(scene: Scene, conn: Connection, member: str, sql: str, words: dict[str, str], *, writes: bool) -> bool:

@@ -122,10 +122,14 @@ class Trial:
         while True:
             check, now = run_check(self._stage), time.monotonic()
             last_ok = now if check.is_ok else last_ok
-            if now - began >= seconds or now - last_ok >= STEADY_SECONDS:
+            if now - began >= seconds or (now - last_ok >= STEADY_SECONDS and not self._is_passing()):
                 self.say(f"check: {check.line}")
                 return check
             time.sleep(1.0)
+
+    def _is_passing(self) -> bool:
+        """Whether `status` says to wait, as it does while a mysqld that the action restarted joins again."""
+        return any(problem.says_wait for problem in parse_status(_Terminal.output_of(self._stage, "status")))
 
     def _fail(self, victim: str, seconds: float) -> bool:
         """Let the primary fail. Returns whether writes resume by themselves."""

@@ -19,6 +19,7 @@ OK, WARNING = Check(0, "RAFTCTL OK"), Check(1, "RAFTCTL WARNING")
 A, BOTH = frozenset("a"), frozenset("ab")
 WELL = Evidence(OK, True, Healing(True), Rows(acknowledged=BOTH, replicated=BOTH, found=BOTH, served=BOTH))
 BROKEN = "db2: replication has stopped (replica-not-replicating)\n  -> run `raftctl member rebuild db2 -i /s/i.yaml`"
+FOLLOWS = "db1: if it is lost, writes stop (single-point-of-failure)\n  -> repair the members that this line names"
 JOINING = "db2: joins (joining)\n  -> wait: it is catching up"
 REBUILD = Step("raftctl", ("member", "rebuild", "db2"))
 
@@ -97,7 +98,7 @@ def test_the_person_follows_the_hint_of_a_command() -> None:
     assert heal(Scripted((shown,), cure=REBUILD, prints="hint: run `raftctl member rebuild db2`")).healed
 
 
-@pytest.mark.parametrize("shown", [(JOINING,), (JOINING, JOINING.replace("(joining)", "(rebuilding)"))])
+@pytest.mark.parametrize("shown", [(f"{JOINING}\n{FOLLOWS}",), (JOINING, JOINING.replace("(joining)", "(rebuilding)"))])
 def test_waiting_in_vain_is_noticed_also_in_a_circle(shown: tuple[str, ...]) -> None:
     assert broken(healing=heal(Scripted(shown))) == [Promise.WAITING_HELPS]
     assert heal(Scripted(shown, heals_at=40)) == Healing(True)
