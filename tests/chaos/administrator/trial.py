@@ -208,7 +208,10 @@ class _Terminal:
         return run_check(self._stage).is_ok
 
     def status(self) -> str:
-        text = self.output_of(self._stage, "status")
+        """Leave out the notices: they look like problems, but do not keep `check` from being OK."""
+        lines = self.output_of(self._stage, "status").splitlines()
+        notices = tuple(f"({notice.requirement})" for notice in self._stage.status().notices)
+        text = "\n".join(line for line in lines if not line.rstrip().endswith(notices))
         codes = ", ".join(f"{problem.member} {problem.code}" for problem in parse_status(text))
         if codes != self._codes:
             self._codes = codes
