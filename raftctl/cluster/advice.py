@@ -13,7 +13,8 @@ _LOGS: Final = "see `raftctl logs {member}`"
 # "{member}" stands for the member's name. The advice is "" if the issue's own text says what to do.
 ADVICE: Final = {
     IssueCode.MEMBER_UNREACHABLE: "if the controller does not answer at all, check that its host is up and "
-    f"raftctl-controller.service runs there; {_LOGS}. If it is lost for good, run `raftctl member remove {{member}}`",
+    f"raftctl-controller.service runs there; {_LOGS}. If the host or its Raft log is lost for good, run "
+    "`raftctl member remove {member}`",
     IssueCode.NO_QUORUM: "start the missing hosts or their controllers. If they are permanently lost, see "
     "`raftctl force-members --help`",
     IssueCode.QUORUM_UNKNOWN: "",
@@ -35,7 +36,8 @@ ADVICE: Final = {
     "connect to {member}, run `raftctl failover`. To write without them, run `raftctl config set "
     "durability_policy=available`",
     IssueCode.SEMI_SYNC_OFF: f"wait: its controller turns it on again. If it does not, {_LOGS}",
-    IssueCode.MYSQLD_DOWN: f"if it does not start again by itself, {_LOGS}",
+    IssueCode.MYSQLD_DOWN: f"if it does not start again by itself, or keeps crashing, {_LOGS}. If its data are "
+    "damaged, move its data directory aside, start mysqld on a new one, and run `raftctl bootstrap`",
     IssueCode.MYSQLD_UNRESPONSIVE: "check the load, the memory and the disk of its host",
     IssueCode.DISK_STALLED: "check the disk, the RAID controller or the storage network of its host",
     IssueCode.DISK_FULL: "free some space there: mysqld then continues by itself",
@@ -60,7 +62,7 @@ ADVICE: Final = {
     IssueCode.DATA_KEPT: "",
     IssueCode.PATH_FAILS: "",
     IssueCode.WRITES_STALLED: "look at SHOW PROCESSLIST on {member}, and end what holds the writes up. Unless that is "
-    "a global read lock, raftctl replaces the primary after 20 s, if automatic failover is on",
+    "a lock or a setting, raftctl replaces the primary after 20 s, if automatic failover is on",
     IssueCode.WRITES_UNPROTECTED: "remove the option and restart mysqld on {member}. Then rebuild the replicas",
     IssueCode.ACTION_FAILING: f"remove the cause of the error; {_LOGS}",
     IssueCode.HELD_BACK: "if this lasts, remove the cause: the leader then continues by itself",
@@ -82,7 +84,7 @@ AWAY: Final = "start its host and its controller. If it is lost for good, run `r
 WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
 FAILING: Final = (
     "this does not end by waiting: remove the cause of the error. `raftctl member rejoin {member}` tries again, "
-    "`raftctl member rebuild {member}` replaces its data"
+    "`raftctl bootstrap` restores raftctl's options and plugins, `raftctl member rebuild {member}` replaces its data"
 )
 FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
 IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"
@@ -109,7 +111,7 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
 
 def _stands_still(issue: Issue, status: ClusterStatus) -> str | None:
     """Whatever the cause, waiting is advised only while something moves (rule R18)."""
-    rows = [row for row in status.members if issue.member in (None, row.name)]
+    rows = [row for row in status.members if issue.member in (None, status.primary, row.name)]  # it waits for others
     still = {row.name: row.mysql.still_seconds for row in rows if row.mysql and row.mysql.still_seconds is not None}
     name = min(still, key=lambda name: still[name], default="")
     return STILL.format(seconds=still[name], member=name) if name and still[name] >= STILL_SECONDS else None
@@ -122,7 +124,8 @@ def _without_progress(issue: Issue, status: ClusterStatus) -> str | None:
         return AWAY
     if status.quorum.reachable < status.quorum.required and not status.unasked:
         return WITHOUT_QUORUM
-    if issue.code in _OF_THE_PRIMARY or issue.code is IssueCode.LEAVING:
+    awaits_primary = issue.code is IssueCode.FENCED and status.primary is None
+    if issue.code in _OF_THE_PRIMARY or issue.code is IssueCode.LEAVING or awaits_primary:
         return HELD if any(other.code is IssueCode.HELD_BACK for other in status.issues) else None
     if row is None or row.mysql is None or issue.code is IssueCode.NOT_A_VOTER:
         return None

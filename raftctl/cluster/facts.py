@@ -9,10 +9,12 @@ import msgspec
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.kept import Kept
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 
 STALLED_SECONDS = 5.0
+# mysqld has answered, but not about the account: too many connections, shutdown, binary logs, offline_mode.
+_NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 1236, 3032, *CLIENT_ERRORS})
 
 
 class MySQLState(enum.StrEnum):
@@ -31,8 +33,8 @@ class MySQLState(enum.StrEnum):
 class Stall(msgspec.Struct, frozen=True):
     """Writes have begun on a mysqld, and none has finished for `seconds` (rule R18).
 
-    `where`: `innodb` or `commit` if raftctl's own test hangs there too; `lock` if they wait for a global read lock.
-    `text`: what the sessions show."""
+    `where`: `innodb` or `commit` if raftctl's own test hangs there too; `refused` if it gets an error; `lock` if the
+    writes wait for a global read lock or a locked table. `text`: what the sessions show."""
 
     where: str
     seconds: float
@@ -40,7 +42,7 @@ class Stall(msgspec.Struct, frozen=True):
 
     @property
     def is_on_purpose(self) -> bool:
-        return self.where == "lock"
+        return self.where in ("lock", "refused")
 
 
 class PathFailure(msgspec.Struct, frozen=True):
@@ -51,6 +53,10 @@ class PathFailure(msgspec.Struct, frozen=True):
     code: int
     text: str
     lasts: bool = False
+
+    @property
+    def is_about_account(self) -> bool:
+        return self.code not in _NOT_THE_ACCOUNT
 
 
 class MySQLFacts(msgspec.Struct, frozen=True):
@@ -142,7 +148,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     `unsynced`: it may have acknowledged writes that are only in its host's memory (rule R13).
     `forgot`: it has lost that memory or anything else that it held, and has not caught up with a primary since.
     `lost`: the transactions that it had executed, and has lost (rule R16).
-    `failed_paths`: the members whose binary logs it could not get; under its own name, raftctl's login (rule R17)."""
+    `failed_paths`: the members whose binary logs it could not get; under its own name, its own mysqld (rule R17)."""
 
     member: str
     seq: int

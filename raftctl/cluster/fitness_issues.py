@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MySQLState, PathFailure
+from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MemberReport, MySQLState, PathFailure
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status_model import Issue, IssueCode, Notice
@@ -68,7 +68,7 @@ def data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) ->
 
 def describe_path(member: str, source: str, failure: PathFailure) -> str:
     if member == source:
-        return f"raftctl's account does not work on {source}: {failure.text}"
+        return f"{source} would not work as the primary: {failure.text}"
     return f"{member} could not replicate from {source}: {failure.text}"
 
 
@@ -79,13 +79,19 @@ def path_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) ->
             mysql = facts[source].report.mysql if source in facts else None
             if not (state and failure.lasts and mysql and mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA)):
                 continue
-            fix = f"Remove the cause on {source}, or between the two hosts"
-            if member == source:
-                fix = "Run `raftctl bootstrap`"
-            elif failure.code == _NO_BINARY_LOG:
-                behind = source if member == state.primary else member
-                fix = f"If this lasts, run `raftctl member rebuild {behind}`"
+            fix = _fix_for_path(state, one.report, facts[source].report, failure)
             yield Issue(IssueCode.PATH_FAILS, source, f"{describe_path(member, source, failure)}. {fix}")
+
+
+def _fix_for_path(state: ClusterState, follower: MemberReport, source: MemberReport, failure: PathFailure) -> str:
+    if follower.member == source.member:
+        return "Run `raftctl bootstrap`" if failure.is_about_account else f"Remove the cause on {source.member}"
+    if failure.code != _NO_BINARY_LOG:
+        return f"Remove the cause on {source.member}, or between the two hosts"
+    is_behind = source.observation is not None and not source.observation.gtid_purged <= follower.on_disk
+    faulty = follower.member if is_behind and follower.member != state.primary and not source.errant else source.member
+    first = "`raftctl switchover`, then " if faulty == state.primary else ""
+    return f"If this lasts, run {first}`raftctl member rebuild {faulty}`"
 
 
 def notices(facts: Mapping[str, MemberFacts]) -> tuple[Notice, ...]:

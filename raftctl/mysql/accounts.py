@@ -11,6 +11,7 @@ starts. And raftctl locks a replication account only on the primary."""
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from raftctl.cluster.names import REPLICATION_USER_PREFIX
@@ -136,10 +137,18 @@ def create_admin(conn: Connection, password: Secret, privileges: Collection[str]
             change.execute("ALTER USER %s@%s ACCOUNT UNLOCK", (ADMIN_USER, host))
 
 
-def repair_replication_account(conn: Connection, member: str, password: Secret, privileges: Collection[str]) -> None:
+def missing_grants(conn: Connection, replication_privileges: Collection[str]) -> list[str]:
+    """Return what the session's remote account lacks: privileges, or tables that it must read."""
+    needed = {FENCER_USER: FENCER_PRIVILEGES, READER_USER: READER_TABLES}.get(conn.endpoint.user)
+    grants = " ".join(str(line) for row in conn.query("SHOW GRANTS") for line in row.values())
+    return [name for name in needed or replication_privileges if not re.search(rf"\b{name}\b", grants)]
+
+
+def repair_remote_account(conn: Connection, user: str, password: Secret, privileges: Collection[str]) -> None:
     """Make the account as `keep_accounts` does, and unlock it."""
-    create_remote_account(conn, replication_user(member), password, privileges=privileges)
-    admit(conn, member)
+    create_remote_account(conn, user, password, privileges=privileges)
+    with changing_accounts(conn) as change:
+        _alter(change, [user], "ACCOUNT UNLOCK")
     conn.execute("SET GLOBAL host_cache_size = @@GLOBAL.host_cache_size")  # this unblocks all hosts
 
 

@@ -136,11 +136,12 @@ class Connection:
             row = cursor.fetchone()
             return row[0] if row else None
 
-    def command(self, code: int, payload: bytes) -> None:
-        """Send a command of MySQL's protocol, and read the first packet of the answer. Errors: see `execute`."""
+    def command(self, code: int, payload: bytes, *, packets: int) -> None:
+        """Send a command of MySQL's protocol, and read the first `packets` of the answer. Errors: see `execute`."""
         with self._call((), None):
             self._session._execute_command(code, payload)
-            self._session._read_packet()
+            for _ in range(packets):
+                self._session._read_packet()
 
     def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
         """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""

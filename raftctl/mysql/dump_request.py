@@ -1,4 +1,4 @@
-"""Ask a server for its binary log as a replica does, and hang up at the first answer (rule R17).
+"""Ask a server for its binary log as a replica does, and hang up at the first event (rule R17).
 
 By then the server has checked the account, that it still has every transaction that the replica lacks, and that it
 can read that file. The request does no harm:
@@ -22,6 +22,7 @@ from raftctl.mysql.client import Connection
 _DUMP_GTID: Final = 0x1E
 _NON_BLOCKING: Final = 1
 _FIRST_EVENT: Final = 4
+_PACKETS: Final = 2  # the first one only names the file, before the server opens it
 _TAGGED_FORMAT: Final = 1 << 56 | 1
 
 
@@ -31,7 +32,9 @@ def ask_for_binary_log(conn: Connection, has: GTIDSet) -> None:
         "SET @source_binlog_checksum = @@GLOBAL.binlog_checksum, @master_binlog_checksum = @@GLOBAL.binlog_checksum"
     )
     gtids = encode(has)
-    conn.command(_DUMP_GTID, struct.pack("<HIIQI", _NON_BLOCKING, 0, 0, _FIRST_EVENT, len(gtids)) + gtids)
+    conn.command(
+        _DUMP_GTID, struct.pack("<HIIQI", _NON_BLOCKING, 0, 0, _FIRST_EVENT, len(gtids)) + gtids, packets=_PACKETS
+    )
     conn.close()
 
 

@@ -1,22 +1,23 @@
-"""Find out whether the writes that have begun on a server can finish (rule R18).
-
-A statement that runs for long proves nothing: it may be at work. So raftctl tries a write of its own."""
+"""The statements that show whether writes can finish on a server (rule R18; see `planner/progress.py`)."""
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
-from raftctl.mysql.client import Connection
+from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.users import ADMIN_USER
 
 _FOR_A_LOCK: Final = "('Waiting for global read lock', 'Waiting for commit lock')"
+_A_WRITE: Final = "^([[:space:]]|/[*][^*]*[*]/)*(INSERT|UPDATE|DELETE|REPLACE)"
 # A test that waits at its beginning says nothing about this server: another member of the group must first apply.
 _SESSIONS: Final = f"""
 SELECT COUNT(IF(USER <> %s AND TIME >= 1, 1, NULL)) AS slow,
        MAX(IF(USER <> %s AND TIME >= 1, STATE, NULL)) AS state,
        COUNT(IF(USER <> %s AND TIME >= 1 AND STATE = 'waiting for handler commit', 1, NULL)) AS committing,
        COUNT(IF(USER <> %s AND STATE IN {_FOR_A_LOCK} AND INFO NOT REGEXP '^ *(FLUSH|SET) ', 1, NULL)) AS locked,
+       COUNT(IF(STATE REGEXP '^Waiting for (table|schema) ' AND LEFT(INFO, 1000) REGEXP '{_A_WRITE}', 1, NULL))
+         AS blocked,
        COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}', 1, NULL)) AS tests,
        COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}' AND STATE NOT LIKE '%% lock'
                 AND STATE NOT LIKE '%%hook on transaction begin%%', 1, NULL)) AS hanging_tests
@@ -30,21 +31,9 @@ FROM performance_schema.threads WHERE THREAD_ID IN (
 """
 
 
-class Sessions(NamedTuple):
-    """`slow`: clients' statements that have run for a second, with the `state` of one. `committing`: those in a commit.
-
-    `locked`: writes that wait for a global read lock. `tests`: raftctl's empty transactions that have not finished."""
-
-    slow: int = 0
-    state: str | None = None
-    committing: int = 0
-    locked: int = 0
-    tests: int = 0
-    hanging_tests: int = 0
-
-
-def read_sessions(conn: Connection) -> Sessions:
-    return Sessions(**conn.query(_SESSIONS, (ADMIN_USER,) * 6)[0])
+def count_sessions(conn: Connection) -> Row:
+    """Return the fields of `planner.progress.Sessions`."""
+    return conn.query(_SESSIONS, (ADMIN_USER,) * _SESSIONS.count("%s"))[0]
 
 
 def lock_holders(conn: Connection) -> str:
@@ -55,7 +44,8 @@ def lock_holders(conn: Connection) -> str:
 def write_to_innodb(conn: Connection) -> None:
     """Write a row that waits for InnoDB as a client's does, for example for room in the redo log. Raises MySQLError.
 
-    A temporary table needs no lock and no GTID, works on a read-only server, and is gone with the session."""
-    conn.execute("SET SESSION sql_log_bin = 0")
+    A temporary table needs no lock and no GTID, and works on a read-only server. After an error, end the session."""
+    conn.execute("SET SESSION sql_log_bin = 0, SESSION transaction_read_only = DEFAULT")
     conn.execute("CREATE TEMPORARY TABLE mysql.raftctl_test (id INT PRIMARY KEY) ENGINE = InnoDB")
     conn.execute("INSERT INTO mysql.raftctl_test VALUES (1)")
+    conn.execute("DROP TEMPORARY TABLE mysql.raftctl_test")

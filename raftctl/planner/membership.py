@@ -192,8 +192,8 @@ class Membership:
     def request_rebuild(
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
     ) -> BeginRebuild | Record | list[Refusal]:
-        """Replace a member's data with a CLONE of the primary's."""
-        if refusal := not_steady(state) or unknown_member(state, name):
+        """Replace a member's data with a CLONE of the primary's. A new primary may be waiting for just that."""
+        if refusal := (not_now if state.is_short_of_replicas() else not_steady)(state) or unknown_member(state, name):
             return [refusal]
         if state.members[name].role is MemberRole.WITNESS:
             return [Refusal(Reason.NOT_A_DATA_MEMBER, f"{name} is a witness: it has no data", name)]

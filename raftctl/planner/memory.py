@@ -132,7 +132,8 @@ class Memory:
         self.high_water = HighWater(held)
         self.went_backwards = ""  # how, at the last probe
         self.moved_at = now  # when something last moved on this mysqld
-        self._position: object = None
+        self._executed = GTIDSet()
+        self._visited: set[object] = set()  # where it has been since its last transaction
         self._twin = ""
         self._pace = Pace()
         self._backoff = ActionBackoff()
@@ -220,24 +221,23 @@ class Memory:
         if not known.confirmed or now - self._repaired_at < REPAIR_SECONDS or any(map(closes, plan.actions)):
             return plan
         repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
-        if repair is None:
+        if repair is None or not self._backoff.is_due(repair, now, awaited=False):
             return plan
         # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
         return msgspec.structs.replace(plan, actions=(repair, *plan.actions) if repair.own else (*plan.actions, repair))
 
     def _note_movement(self, seen: MySQLObservation | None, known: Circumstances, now: float) -> None:
-        """One long transaction of the applier counts as movement, and so do the bytes of a CLONE."""
-        mysql = self.report.mysql
-        position = (
-            self.report.version,
-            mysql and mysql.state,
-            known.note,
-            seen and seen.holds,
-            seen and seen.gtid_executed,
-        )
-        is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned) and known.stall is None
-        if position != self._position or is_applying:
-            self._position, self.moved_at = position, now
+        """One long transaction of the applier counts as movement, and so do the bytes of a CLONE. A circle does not."""
+        state = self.report.mysql.state if self.report.mysql else None
+        if seen is not None and seen.gtid_executed != self._executed:
+            self._executed, self._visited = seen.gtid_executed, set()
+        position = (self.report.epoch, state, known.note)
+        if state in _SETTLED:
+            self._visited &= {position}  # it has arrived, so its next fault begins a new way
+        is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned)
+        if position not in self._visited or (is_applying and not known.stall and self._me not in known.failed_paths):
+            self.moved_at = now
+        self._visited.add(position)
 
     def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
         """Return the action that stops an unresponsive local mysqld, or () to keep waiting.

@@ -6,22 +6,18 @@ Each controller regularly asks the other data members for their binary logs, as 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport, PathFailure
 from raftctl.cluster.fitness_issues import describe_path
-from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.actions import RepairAccounts
 from raftctl.planner.view import UP_STATES, ClusterView
 
-# mysqld has answered, but not about the account: too many connections, shutdown, binary logs, offline_mode.
-_NOT_THE_ACCOUNT: Final = frozenset({0, 1040, 1053, 1236, 3032, *CLIENT_ERRORS})
-
 
 def failures(state: ClusterState, reports: Mapping[str, MemberReport], source: str) -> dict[str, PathFailure]:
-    """Return the data members that could not follow `source`. It is among them if raftctl cannot log in there."""
+    """Return the data members that could not follow `source`. It is among them if its own rehearsal fails."""
     told = {m: reports[m].failed_paths.get(source) for m in state.data_members if m in reports}
     return {m: failure for m, failure in told.items() if failure is not None}
 
@@ -53,7 +49,7 @@ def repair(
     if state.phase is not Phase.STEADY:
         return None
     told = {m: reports[m].failed_paths.get(me) for m in state.members if m in reports} | {me: own.get(me)}
-    refused = sorted(m for m, failure in told.items() if failure and failure.code not in _NOT_THE_ACCOUNT)
+    refused = sorted(m for m, failure in told.items() if failure and failure.is_about_account)
     members = tuple(m for m in refused if m != me and m not in state.locked)
     return RepairAccounts(members, own=me in refused) if members or me in refused else None
 

@@ -15,3 +15,10 @@ def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> It
     """A cluster with calm timeouts, unless the module has its own `SETTINGS`."""
     with start_stage(settings=getattr(request.module, "SETTINGS", CALM)) as made:
         yield made
+
+
+@pytest.fixture(scope="module", params=["semi-sync", "group"])
+def either(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> Iterator[Stage]:
+    """A cluster of each engine in turn. Its failovers may follow each other quickly."""
+    with start_stage(settings=(f"engine={request.param}", "failover.cooldown=1s", *CALM)) as made:
+        yield made

@@ -84,6 +84,10 @@ def _change(steps: list[HistoryEntry], history: Sequence[HistoryEntry], noticed:
     if any(step.detail.get("proof") == Proof.ASYNC_MAJORITY for step in steps):
         loss = f"Acknowledged writes that only {old} had are lost, because durability is async."
         advice = f"when {old} returns, `raftctl history` says whether it had such writes, and where they are saved"
+    if any(
+        e.kind == Event.LOSS_ACCEPTED and "failover" in e.detail and first.index < e.index < last.index for e in history
+    ):
+        loss = "Acknowledged writes may be lost: a person has accepted that."
     why = (failure or first).why.rstrip(".")
     return Occurrence(
         id=make_id(kind, last.index, last.at_ms),

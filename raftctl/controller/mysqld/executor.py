@@ -17,6 +17,7 @@ from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.keeper import Keeper
+from raftctl.controller.mysqld.rehearsals import local_users
 from raftctl.controller.mysqld.server_certificates import AuthorityFiles, authority_name
 from raftctl.controller.mysqld.unsynced import UnsyncedRelayLog
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -289,12 +290,16 @@ class ActionExecutor:
         self._accounts.remember(*made)
 
     def _repair_accounts(self, action: do.RepairAccounts) -> None:
+        uids = accounts.remote_users({name: member.uid for name, member in self._context.members().items()})
+        users = [accounts.replication_user(name) for name in action.members]
         if action.own:
             self._repair_own_account()
-        members, privileges = self._context.members(), self._profile.replication_privileges
-        for name in (name for name in action.members if name in members):
-            accounts.repair_replication_account(self._open(), name, self._own_password(members[name]), privileges)
-            self._limits.forget()
+            users += local_users(self._profile.engine, self._context.me)
+        self._limits.forget()
+        for user in (user for user in users if user in uids):
+            password = self._context.password(user, uids[user])
+            accounts.repair_remote_account(self._open(), user, password, self._profile.replication_privileges)
+        self._try_to_lift_limits(self._open())
 
     def _repair_own_account(self) -> None:
         """The administrative port has an account of its own. If that fails too, a session from before may be left."""

@@ -102,7 +102,8 @@ class Keeper:
         index = Path(files.binlog_index)
         logs = [*relay_logs, *(p for p in index.parent.iterdir() if p.stem == index.stem and p.suffix[1:].isdigit())]
         datadir = Path(files.datadir)
-        left_out = set() if with_logs else {log.name for log in logs if log.parent == datadir}
+        # mysqld does not start with an index whose binary logs are missing.
+        left_out = set() if with_logs else {log.name for log in (*logs, index) if log.parent == datadir}
         wanted = {Path(os.path.normpath(path)) for path in (*innodb, *(logs if with_logs else ()))}
         inside = tuple(name for name in kept_files.names_in(files) if name not in left_out)
         return inside, sorted(path for path in wanted if not path.is_relative_to(datadir))

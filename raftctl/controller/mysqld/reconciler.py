@@ -147,9 +147,11 @@ class MysqldReconciler:
         )
         self.corruption = CorruptionWatch(context, session=lambda: self._last.session, on_change=self.poke)
         self.fitness = FitnessWatch(context, on_change=self.poke)
-        self.rehearsals = Rehearsals(context, report=lambda: self._memory.report, on_change=self.poke)
         self.progress = ProgressWatch(
             context, seen=lambda: self.observation, files=lambda: self._observer.files, on_change=self.poke
+        )
+        self.rehearsals = Rehearsals(
+            context, report=lambda: self._memory.report, test_write=self.progress.test_write, on_change=self.poke
         )
         self.keeper = Keeper(context)
         self._rebuilder = Rebuilder(
@@ -321,6 +323,8 @@ class MysqldReconciler:
         if self._observer.files is not None:
             executed = probe.observation.gtid_executed if probe.observation else None
             self._disk_waits = self._disk.check(directories_of(self._observer.files), executed=executed)
+        fitness = self.fitness.observed(probe, self._log.state, confirmed=known.confirmed)
+        no_writes = {self._context.me: self.progress.failure} if self.progress.failure else {}
         return msgspec.structs.replace(
             known,
             lease_valid=self._lease_valid(),
@@ -330,7 +334,7 @@ class MysqldReconciler:
             errant=self.errant.known,
             reports=self._context.reports(),
             findings=self.harmless.findings(probe.observation),
-            fitness=self.fitness.observed(probe, self._log.state, confirmed=known.confirmed),
+            fitness=msgspec.structs.replace(fitness, violations=fitness.violations + self.progress.notices),
             rebuildable=self.fitness.is_rebuildable,
             unsynced=self._executor.unsynced.is_marked,
             forgot=self._executor.unsynced.forgot,
@@ -343,9 +347,9 @@ class MysqldReconciler:
             damage=self.corruption.of(probe.observation.server_uuid) if probe.observation else "",
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
-            stall=self.progress.stall,
-            commit_is_slow=self.progress.commit_is_slow,
-            failed_paths=self.rehearsals.failed,
+            stall=self.progress.judge.stall,
+            commit_is_slow=self.progress.judge.commit_is_slow,
+            failed_paths=no_writes | self.rehearsals.failed,
         )
 
     def _may_be_open(self) -> bool:
@@ -544,6 +548,8 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
         case do.RepairAccounts(members, own):
             whose = ", ".join([*(["the controller"] if own else []), *members])
             return Event.ACCOUNTS_REPAIRED, f"mysqld had refused the account of {whose} in a rehearsal"
+        case do.StartGroupApplier():
+            return Event.APPLIER_STOPPED, "somebody has stopped the group's applier: raftctl has started it again"
         case do.HoldWrites():
             return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
         case do.UnlockAccounts() if names:

@@ -1,11 +1,12 @@
 """Regularly do what a failover would ask of this member, without harm (rule R17).
 
-That is a new login at its own mysqld, and a request for the binary log at each other data member, with the real
-account and the real GTID set."""
+That is a new login and a write at its own mysqld, and a request for the binary log at each other data member, with the
+real account and the real GTID set."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 from collections.abc import Callable
 from functools import partial
@@ -14,18 +15,20 @@ from typing import Final
 from raftctl.client.api import split_address
 from raftctl.cluster.facts import MemberReport, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import in_own_thread, rest
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import replication_user
+from raftctl.mysql.accounts import missing_grants, remote_users, replication_user
 from raftctl.mysql.certificates import trusting
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.client import Connection, Endpoint, at_admin_port, connect
 from raftctl.mysql.dump_request import ask_for_binary_log
 from raftctl.mysql.errors import AccessDenied
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.server_facts import missing_privileges
 from raftctl.mysql.sessions import WATCHER
+from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
+from raftctl.planner.view import UP_STATES
 
 ROUND_SECONDS: Final = 15.0
 ASKED_SECONDS: Final = 3.0  # while somebody asks for the status
@@ -41,16 +44,22 @@ class Rehearsals:
     """`failed` has the paths that failed at the last attempt, by the name of the source."""
 
     def __init__(
-        self, context: MysqldContext, *, report: Callable[[], MemberReport], on_change: Callable[[], None]
+        self,
+        context: MysqldContext,
+        *,
+        report: Callable[[], MemberReport],
+        test_write: Callable[[], object],
+        on_change: Callable[[], None],
     ) -> None:
         self.failed: dict[str, PathFailure] = {}
         self._context = context
         self._report = report
+        self._test_write = test_write
         self._on_change = on_change
         self._failing_since: dict[str, float] = {}
         self._tried_at: dict[str, float] = {}
         self._asked_at = float("-inf")
-        self._version = 0
+        self._version = self._turn = 0
 
     def asked(self) -> None:
         """Record that somebody wants to know the status, so that the next answer is fresher."""
@@ -66,6 +75,8 @@ class Rehearsals:
                 self._version, self._tried_at = state.version, {}
             sources = self._sources(state)
             due = [source for source in sources if self._is_due(source)]
+            if self._context.me in due and self._context.me in state.data_members:
+                self._test_write()
             results = await asyncio.gather(*(in_own_thread(partial(self._try, state, source)) for source in due))
             if self._context.log.state.version == state.version:
                 self._note(dict(zip(due, results, strict=True)), self._sources(state))
@@ -75,14 +86,13 @@ class Rehearsals:
     def _sources(self, state: ClusterState) -> list[str]:
         """Return the members to try. One that is down, joining or locked out has a problem of its own."""
         me = self._context.me
-        if me not in state.data_members or me in state.locked:
+        if me not in state.members or me in state.locked:
             return []
         own, reports = self._report().mysql, self._context.reports()
-        if own is None or own.observation is None or own.state not in (*_SETTLED, MySQLState.JOINING):
+        if own is None or own.observation is None or own.state not in UP_STATES:
             return []
         others = [m for m in state.data_members if m != me and m in state.certificates and self._context.hears(m)]
-        settled = [m for m in others if (mysql := reports[m].mysql) and mysql.state in _SETTLED]
-        return [me, *(settled if own.state in _SETTLED or me in state.sync_set else ())]
+        return [me, *(m for m in others if (mysql := reports[m].mysql) and mysql.state in _SETTLED)]
 
     def _is_due(self, source: str) -> bool:
         now, at = self._context.clock(), self._tried_at.get(source, float("-inf"))
@@ -106,24 +116,66 @@ class Rehearsals:
     def _try(self, state: ClusterState, source: str) -> MySQLError | None:
         try:
             if source == self._context.me:
-                own = dataclasses.replace(self._context.endpoint, program=WATCHER)
-                with connect(own, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                    needed = profile_for(state.engine).admin_privileges  # a failover needs no others
-                    if missing := [name for name in missing_privileges(conn, needed) if name in needed]:
-                        return AccessDenied(f"it lacks {', '.join(missing)}", code=_LACKS_PRIVILEGE)
+                self._try_own_accounts(state)
             else:
-                with connect(self._endpoint(state, source), connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                    ask_for_binary_log(conn, self._holdings(source))
+                with self._log_in(state, source, replication_user(self._context.me)) as conn:
+                    if self._follows(state):
+                        ask_for_binary_log(conn, self._holdings(source))
         except MySQLError as error:
             return error
         return None
 
-    def _endpoint(self, state: ClusterState, source: str) -> Endpoint:
+    def _follows(self, state: ClusterState) -> bool:
+        """A member that is still joining needs its account, but may get its data by CLONE."""
+        own = self._report().mysql
+        return self._context.me in state.sync_set or (own is not None and own.state in _SETTLED)
+
+    def _try_own_accounts(self, state: ClusterState) -> None:
+        """Try the controller's account, and one of those on which no failover depends. They take turns."""
+        own = dataclasses.replace(self._context.endpoint, program=WATCHER)
+        _try_controller_account(state, own)
+        users = (ADMIN_USER, *local_users(state.engine, self._context.me))
+        user = users[self._turn % len(users)]
+        try:
+            if user == ADMIN_USER and own.admin_port and (port := own.admin_port()):
+                _try_controller_account(state, at_admin_port(own, port))
+            elif user != ADMIN_USER and self._context.me in state.certificates:
+                self._log_in(state, self._context.me, user).close()
+        except MySQLError as error:
+            if PathFailure(error.code or 0, "").is_about_account:
+                raise
+        self._turn += 1
+
+    def _log_in(self, state: ClusterState, server: str, user: str) -> Connection:
+        """Raises MySQLError, also if the account lacks a privilege."""
         me = state.members[self._context.me]
-        host, port = split_address(state.members[source].mysql or "")
-        user, tls = replication_user(me.name), trusting(state.certificates[source])
-        return Endpoint(user=user, password=self._context.password(user, me.uid), host=host, port=port, tls=tls)
+        host, port = split_address(state.members[server].mysql or "")
+        password = self._context.password(user, remote_users({me.name: me.uid})[user])
+        endpoint = Endpoint(
+            user=user, password=password, host=host, port=port, tls=trusting(state.certificates[server])
+        )
+        with contextlib.ExitStack() as on_error:
+            conn = on_error.enter_context(connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS))
+            _require(user, missing_grants(conn, profile_for(state.engine).replication_privileges))
+            on_error.pop_all()
+        return conn
 
     def _holdings(self, source: str) -> GTIDSet:
         """Before a member follows, it commits the harmless transactions that it lacks (`planner.harmless`)."""
         return self._report().on_disk | self._context.reports()[source].harmless
+
+
+def local_users(engine: Engine, me: str) -> tuple[str, ...]:
+    """Return the remote accounts on this mysqld that no other member tries. In a group, mysqld connects to itself."""
+    return FENCER_USER, READER_USER, *((replication_user(me),) if engine is Engine.GROUP else ())
+
+
+def _try_controller_account(state: ClusterState, endpoint: Endpoint) -> None:
+    needed = profile_for(state.engine).admin_privileges  # a failover needs no others
+    with connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+        _require(ADMIN_USER, [name for name in missing_privileges(conn, needed) if name in needed])
+
+
+def _require(user: str, missing: list[str]) -> None:
+    if missing:
+        raise AccessDenied(f"the account {user} lacks {', '.join(missing)}", code=_LACKS_PRIVILEGE)

@@ -40,6 +40,7 @@ from raftctl.planner.actions import (
     LeaveGroup,
     LockAccounts,
     Rebuild,
+    StartGroupApplier,
     StopReceiver,
     UnlockAccounts,
     UseGroupAccount,
@@ -130,7 +131,9 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
-    if _has_stalled(context) and (context.writes_held or not seen.read_only) and state.is_failover_automatic:
+    # A new primary that is stuck in its backlog gives way only if the others keep their majority.
+    may_end = context.writes_held or not seen.read_only or group.reachable > 2
+    if _has_stalled(context) and may_end and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
         return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
     # Leaving while another member is unreachable might cost the group its majority.
@@ -194,6 +197,9 @@ def _upkeep(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     """Keep the settings and accounts of a member that is ONLINE."""
     group = view_of(seen)
     actions = keep_settings(seen)
+    is_left_alone = (me in state.drains or state.paused is not None) and not group.is_primary
+    if group.applier_stopped and not group.applier_errors and not is_left_alone:
+        actions += (StartGroupApplier(),)
     if checks := check_accounts(state, context):
         actions += (*checks, _unlock(state))  # somebody may have locked one by hand
     if context.tests_commit:

@@ -335,10 +335,22 @@ def _tries_to_receive(observation: MySQLObservation) -> bool:
     return observation.channel is not None and observation.channel.receiver is not ReceiverState.OFF
 
 
+def _may_help_out(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
+    """Whether a replica with errant transactions may acknowledge again, because writes wait. It is never promoted.
+
+    Not if they have the primary's UUID: the replica would skip the writes that get these numbers."""
+    source = _observation(view.up(state, state.primary))
+    if source is None or report.errant.restrict(source.server_uuid):
+        return False
+    return state.is_short_of_replicas() and view.waited_seconds >= GRACE_SECONDS
+
+
 def _grow(state: ClusterState, view: ClusterView, member: str) -> GrowSyncSet | None:
     report = view.up(state, member)
     observation = _observation(report)
-    if report is None or report.mysql is None or observation is None or report.errant or report.unfit:
+    if report is None or report.mysql is None or observation is None or report.unfit:
+        return None
+    if report.errant and not _may_help_out(state, view, report):
         return None
     if is_to_go(state, member) and (member in state.rebuilds or not _is_needed_after_all(state, view, member)):
         return None

@@ -95,6 +95,7 @@ def _act(files: Files, operation: str, scene: Scene) -> None:
     moment = _MOMENTS[-1] if is_swap else scene.draws("moment").choice(_MOMENTS)
     if files.destroys and operation != "chmod":
         scene.destroys(members)
+    scene.has_destroyed |= not files.has_backup and operation != "chmod"
     for member in members:
         if moment == "while it is stopped":
             scene.stop(member, files.unit)
@@ -192,10 +193,14 @@ def _write_index(scene: Scene, member: str, index: Path) -> None:
 def _revive(scene: Scene, member: str) -> None:
     """What is left to a person without a backup: restart mysqld, and if that fails, give it an empty data directory."""
     socket = scene.home(member) / "run" / "mysqld.sock"
-    if greets(socket):
+
+    def stays_up() -> bool:
+        return bool(wait(lambda: "up" if greets(socket) else "", START_SECONDS))
+
+    if stays_up():
         return
     scene.restart(member, Unit.MYSQLD)
-    if not wait(lambda: "" if greets(socket) else "down", START_SECONDS):
+    if not wait(lambda: "" if greets(socket) else "down", START_SECONDS) and stays_up():
         return
     scene.say(f"{member}: mysqld does not start, so it gets an empty data directory")
     scene.stop(member, Unit.MYSQLD)

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from tests.chaos.administrator.promises import Healing, Problem, only_waiting
 
-POLL_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 2.0
 QUIET_SECONDS: Final = 10.0  # the person acts when the problems have been the same for so long
 WAIT_SECONDS: Final = 60.0  # and gives up then, if the advice is to wait
 GIVE_UP_SECONDS: Final = 45.0  # or then, if all advice has been followed

@@ -27,7 +27,7 @@ from tests.support.stage import CALM, WAIT_SECONDS, Stage, connect_soon, start_s
 from tests.support.waiting import wait_until
 
 PROGRAM: Final = "python -m tests.chaos.administrator"
-VARIABLES_AT_ONCE: Final = 12
+VARIABLES_AT_ONCE: Final = 24
 # One turn of the draw. Statements and files have the most kinds that need a trial of their own.
 FAMILIES: Final = ("statement", "variable", "file", "account", "statement", "variable", "file", "port", "statement")
 # Trials follow each other faster than the default cooldown allows, and other programs share the machine.

@@ -125,7 +125,7 @@ class Trial:
             if now - began >= seconds or (now - last_ok >= STEADY_SECONDS and not self._is_passing()):
                 self.say(f"check: {check.line}")
                 return check
-            time.sleep(1.0)
+            time.sleep(STEADY_SECONDS)
 
     def _is_passing(self) -> bool:
         """Whether `status` says to wait, as it does while a mysqld that the action restarted joins again."""
@@ -162,7 +162,7 @@ class Trial:
             healing = heal(_Terminal(scene))
             healing = dataclasses.replace(healing, steps=(steps := steps + healing.steps))
             self.say("check is OK" if healing.healed else "the person gives up")
-            if not healing.healed:
+            if not healing.healed or self._bench.ledger.all_destroyed:  # with the application's account and table
                 break
             has_writes, check = self._writes_within(WRITE_SECONDS), run_check(self._stage)
             if check.is_ok:

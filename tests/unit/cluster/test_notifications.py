@@ -209,6 +209,12 @@ def test_only_an_async_failover_says_that_writes_may_be_lost() -> None:
     assert (safe.writes_stopped_seconds, safe.advice, bool(unsafe.advice)) == (None, "", True)
 
 
+def test_a_failover_with_an_accepted_loss_does_not_claim_that_nothing_is_lost() -> None:
+    accepted = replace(FAILOVER[1], kind=Event.LOSS_ACCEPTED, detail={"failover": FAILOVER[1].epoch})
+    history = (FAILOVER[0], accepted, *(replace(step, index=step.index + 1) for step in FAILOVER[1:]))
+    assert events_after(history, 10, {})[0].text.endswith("may be lost: a person has accepted that.")
+
+
 def test_an_election_in_a_group_is_a_failover_unless_it_was_asked_for() -> None:
     (alone,) = events_after([entry(12, Event.GROUP_ELECTED, before="db1", after="db2")], 10, {5: 6.0})
     (asked,) = events_after([SWITCHOVER[0], entry(12, Event.GROUP_ELECTED, 300, after="db2", epoch=6)], 10, {5: 6.0})

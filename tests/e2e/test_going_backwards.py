@@ -1,0 +1,55 @@
+"""Rule R16 on a real cluster: members that hold less than they did, or than the primary."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from raftctl.sandbox.cluster import Target
+from tests.support.as_root import codes, roles, sql
+
+
+def test_a_failover_after_a_reset_of_the_relay_logs_needs_the_flag(stage):
+    primary, replicas = roles(stage)
+    with stage.writing() as writer:
+        assert stage.raftctl("pause").returncode == 0
+        for name in replicas:
+            sql(stage, name, "STOP REPLICA SQL_THREAD")
+        assert writer.wait_for(100, 60)
+        stage.sandbox.kill(primary, Target.HOST)
+    for name in replicas:
+        sql(stage, name, "STOP REPLICA", "RESET REPLICA")
+    stage.wait(lambda s: s.quorum.ok and {"acknowledgements-forgotten", "held-back"} <= codes(s), "the loss is shown")
+
+    refused = stage.raftctl("failover", "--yes")
+    assert (refused.returncode != 0, stage.status().primary) == (True, primary), refused
+    assert "--accept-data-loss" in refused.stderr
+
+    accepted = stage.raftctl("failover", "--accept-data-loss", "--yes")
+    assert accepted.returncode == 0, accepted
+    stage.raftctl("resume")
+    stage.sandbox.start(primary, Target.HOST)
+    stage.wait_healthy()
+
+    # The old primary had the only copy of these writes.
+    def copies(status):
+        (row,) = (row for row in status.members if row.name == primary)
+        return {Path(one.path).name.rpartition("-")[2]: Path(one.path) for one in row.mysql.kept}
+
+    kept = copies(stage.wait(lambda s: {"data", "transactions"} <= copies(s).keys(), "the kept data are listed"))
+    assert (kept["data"] / stage.database / "raftctl_written.ibd").exists()
+
+
+def test_rows_of_a_dump_are_critical_and_survive_a_crash_of_the_primary(stage):
+    primary, _ = roles(stage)
+    table = f"`{stage.database}`.dumped"
+    purged = "SET GLOBAL gtid_purged = '+dddddddd-0000-0000-0000-000000000000:1-500'"
+    sql(stage, primary, "SET sql_log_bin = 0", purged, f"CREATE TABLE {table} (id INT PRIMARY KEY) SELECT 7 AS id")
+
+    status = stage.wait(lambda s: "data-not-replicated" in codes(s), "the dump is shown")
+    assert (status.health, status.at_risk.transactions, status.failures_tolerated) == ("critical", 500, 0)
+
+    stage.sandbox.kill(primary, Target.MYSQLD)
+    stage.sandbox.start(primary, Target.MYSQLD)
+    stage.wait(lambda s: s.health == "ok", "the replicas are rebuilt", timeout=180)
+    for member in stage.sandbox.layout.names:
+        assert sql(stage, member, f"SELECT id FROM {table}") == ((7,),)

@@ -1,0 +1,138 @@
+"""Rule R15 on real clusters: before an automatic rebuild, raftctl keeps what only that member has."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+from pathlib import Path
+
+import pymysql
+import pytest
+
+from raftctl.sandbox.cluster import Target
+from raftctl.sandbox.dba_files import OptionFile
+from raftctl.sandbox.distribution import find_or_fetch
+from raftctl.sandbox.mysqld import greets
+from tests.support.as_root import codes, roles, sql
+from tests.support.layouts import mysql_8_0
+from tests.support.stage import CALM, start_stage
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+
+ONLY_HERE = ("CREATE TABLE app.alone (id INT PRIMARY KEY)", "INSERT INTO app.alone VALUES (7)")
+PURGE = ("FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
+
+
+@contextlib.contextmanager
+def former_primary(stage):
+    """Yield a member that has lost the role, and whose controller returns after the block."""
+    primary = stage.healthy_primary()
+    stage.sandbox.kill(primary, Target.CONTROLLER, restart=False)
+    if stage.status().engine == "group":
+        sql(stage, primary, "STOP GROUP_REPLICATION")
+    stage.wait_new_primary(primary)
+    stage.sandbox.kill(primary, Target.WATCHDOG, restart=False)
+    yield primary
+    stage.sandbox.start(primary, Target.HOST)
+
+
+def write(stage, member, *statements):
+    opening = "SET GLOBAL rpl_semi_sync_source_enabled = OFF, GLOBAL offline_mode = OFF, GLOBAL super_read_only = OFF"
+    sql(stage, member, opening, *statements, "SET GLOBAL super_read_only = ON")
+
+
+def kept_directory(stage, member):
+    """Wait until the member is rebuilt, and return the record of its former data directory."""
+
+    def kept(status):
+        rows = [row.mysql for row in status.members if row.name == member and row.mysql.state == "replica"]
+        return [one for row in rows for one in row.kept if one.path.endswith("-data")]
+
+    (found,) = kept(stage.wait(lambda s: kept(s) and codes(s) <= {"data-kept"}, "it is rebuilt", timeout=180))
+    assert sql(stage, member, "SHOW TABLES FROM app LIKE 'alone'") == ()
+    return found
+
+
+def rows_in(stage, kept, *options):
+    """Start a server on the copy, with the options that docs/failures.md names."""
+    socket = stage.sandbox.directory / "kept.sock"
+    own = (f"--datadir={kept.path}", f"--socket={socket}", "--skip-networking", "--mysqlx=OFF", "--skip-replica-start")
+    quiet = ("--persisted-globals-load=OFF", "--event-scheduler=OFF")
+    with subprocess.Popen([*find_or_fetch().mysqld_argv(), *own, *quiet, *options]) as server:
+        try:
+            wait_until(lambda: server.poll() is not None or greets(socket), what="it starts", timeout=60)
+            with pymysql.connect(unix_socket=str(socket), user="root") as conn, conn.cursor() as cursor:
+                cursor.execute("SELECT id FROM app.alone")
+                return cursor.fetchall()
+        finally:
+            server.terminate()
+
+
+def remove(stage, kept):
+    subprocess.run(kept.remove, shell=True, check=True, timeout=60)
+    stage.wait(lambda s: s.health == "ok" and not any(kept in row.mysql.kept for row in s.members), "it is gone")
+
+
+def test_transactions_that_no_binary_log_has_are_kept_until_a_person_removes_them(either):
+    with former_primary(either) as old:
+        write(either, old, *ONLY_HERE, *PURGE)
+
+    kept = kept_directory(either, old)
+
+    assert (kept.until, codes(either.status())) == (None, {"data-kept"})
+    assert rows_in(either, kept) == ((7,),)
+    remove(either, kept)
+
+
+def test_unlogged_rows_are_kept_when_the_others_have_purged_what_a_member_needs(either):
+    primary, others = roles(either)
+    sql(either, primary, "SET sql_log_bin = 0", *ONLY_HERE)
+    with former_primary(either):
+        sql(either, either.status().primary, "CREATE TABLE app.later (id INT PRIMARY KEY)")
+        for name in others:
+            wait_until(lambda name=name: sql(either, name, "SHOW TABLES FROM app LIKE 'later'"), what=name, timeout=30)
+            sql(either, name, "FLUSH BINARY LOGS", "DO SLEEP(1)", *PURGE)
+
+    kept = kept_directory(either, primary)
+
+    assert kept.until is not None
+    assert rows_in(either, kept) == ((7,),)
+    remove(either, kept)
+
+
+def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
+    with start_stage(settings=CALM, disks=True) as stage:
+        with former_primary(stage) as old:
+            write(stage, old, *ONLY_HERE, *PURGE)
+            ballast = stage.sandbox.directory / old / "ballast"
+            disk = os.statvfs(ballast.parent)
+            with ballast.open("wb") as file:
+                os.posix_fallocate(file.fileno(), 0, disk.f_bavail * disk.f_frsize - (150 << 20))
+
+        stage.wait(lambda s: any("cannot keep it" in issue.text for issue in s.issues), "it waits for a person")
+        assert sql(stage, old, "SELECT id FROM app.alone") == ((7,),)
+
+        ballast.unlink()
+        assert rows_in(stage, kept_directory(stage, old)) == ((7,),)
+
+
+def test_a_crashed_primary_keeps_the_transactions_of_its_encrypted_binary_log(monkeypatch):
+    if (prefix := mysql_8_0()) is None:
+        pytest.skip("only MySQL 8.0 has a keyring that an option file can load: run `make older`")
+    monkeypatch.setenv("PATH", f"{prefix / 'bin'}{os.pathsep}{os.environ['PATH']}")
+    options = OptionFile("[mysqld]\nearly_plugin_load = keyring_file.so\nbinlog_encryption = ON\n")
+    with start_stage(settings=CALM, mysql_options=(options,)) as stage:
+        with former_primary(stage) as old:
+            write(stage, old, *ONLY_HERE)
+            ((keys,),) = sql(stage, old, "SELECT @@keyring_file_data")
+            stage.sandbox.kill(old, Target.MYSQLD)
+
+        kept = kept_directory(stage, old)
+
+        assert kept.until is None
+        own_keys = stage.sandbox.directory / "keys"
+        own_keys.write_bytes(Path(keys).read_bytes())
+        keyring = ("--early-plugin-load=keyring_file.so", f"--keyring-file-data={own_keys}")
+        assert rows_in(stage, kept, *keyring) == ((7,),)

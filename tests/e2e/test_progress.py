@@ -1,0 +1,196 @@
+"""Rule R18 on real clusters: writes that do not finish are critical, and a primary that works is left alone."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pymysql
+import pytest
+
+from raftctl.planner.stalls import STALL_SECONDS
+from raftctl.sandbox.cluster import Target
+from raftctl.sandbox.dba_files import OptionFile
+from tests.support.as_root import codes, holding, roles, root, sql
+from tests.support.stage import CALM, start_stage
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+
+LONG_SECONDS = STALL_SECONDS + 5  # also longer than the time between two rehearsals
+COSTLY = "SHA2(REPEAT(id, 200000), 512) <> ''"
+
+
+def stays(stage, before, *, without=("writes-stalled", "path-fails")):
+    until = time.monotonic() + LONG_SECONDS
+    while time.monotonic() < until:
+        status = stage.status()
+        assert (status.primary, status.epoch) == (before.primary, before.epoch), stage.story()
+        assert not codes(status) & set(without), status.issues
+        time.sleep(1)
+
+
+def in_background(stage, member, *statements):
+    def run():
+        with contextlib.suppress(pymysql.MySQLError):
+            sql(stage, member, *statements)
+
+    threading.Thread(target=run, daemon=True).start()
+
+
+def numbers(count):
+    return (
+        f"WITH RECURSIVE n (id) AS (SELECT 100000 UNION ALL SELECT id + 1 FROM n LIMIT {count}) "
+        "SELECT /*+ SET_VAR(cte_max_recursion_depth = 1000000) */ id FROM n"
+    )
+
+
+@contextlib.contextmanager
+def full_redo_log(stage, member, primary):
+    """A backup program that has stalled keeps InnoDB from reusing the redo log."""
+    table = f"`{stage.database}`.large"
+    sql(stage, primary, f"CREATE TABLE IF NOT EXISTS {table} (id SERIAL PRIMARY KEY, b LONGBLOB)")
+    sql(stage, member, "SET GLOBAL innodb_redo_log_capacity = 8388608")
+    with holding(stage, member, "DO innodb_redo_log_consumer_register()"):
+        in_background(stage, primary, *[f"INSERT INTO {table} (b) VALUES (REPEAT('x', 1000000))"] * 40)
+        yield
+
+
+def test_an_idle_cluster_writes_no_transaction_also_under_backup_locks(either):
+    primary, (first, second) = roles(either)
+    before, executed = either.status(), either.executed(primary)
+    with (
+        holding(either, primary, "LOCK INSTANCE FOR BACKUP"),
+        holding(either, first, "FLUSH TABLES WITH READ LOCK"),
+    ):
+        stays(either, before)
+    assert [either.executed(name) for name in (primary, first, second)] == [executed] * 3
+
+
+def test_a_long_alter_table_is_no_stall(either):
+    before, table = either.wait_healthy(), f"`{either.database}`.altered"
+    fill = f"INSERT INTO {table} {numbers(100_000)}"
+    sql(
+        either,
+        before.primary,
+        f"CREATE TABLE {table} (id INT PRIMARY KEY)",
+        "SET cte_max_recursion_depth = 1000000",
+        fill,
+    )
+    with root(either, before.primary) as conn, ThreadPoolExecutor() as pool:
+        alter = pool.submit(conn.cursor().execute, f"ALTER TABLE {table} ADD CHECK ({COSTLY})")
+        try:
+            stays(either, before)
+            assert not alter.done()
+        finally:
+            sql(either, before.primary, f"KILL QUERY {conn.thread_id()}")
+
+
+def test_an_overloaded_primary_is_not_replaced(either):
+    """Its clients queue for InnoDB, and so does raftctl's test."""
+    before, table, done = either.wait_healthy(), f"`{either.database}`.busy", threading.Event()
+    sql(either, before.primary, f"CREATE TABLE {table} (id SERIAL PRIMARY KEY)", f"INSERT INTO {table} VALUES (1)")
+
+    def client():
+        while not done.is_set():
+            sql(either, before.primary, f"SELECT SLEEP(0.1) FROM {table} LIMIT 1", f"INSERT INTO {table} VALUES ()")
+
+    sql(either, before.primary, "SET GLOBAL innodb_thread_concurrency = 1")
+    with ThreadPoolExecutor(60) as pool:
+        clients = [pool.submit(client) for _ in range(60)]
+        try:
+            stays(either, before, without=["writes-stalled"])
+        finally:
+            done.set()
+            sql(either, before.primary, "SET GLOBAL innodb_thread_concurrency = 0")
+    assert [one.exception() for one in clients] == [None] * 60
+
+
+def test_a_new_primary_may_apply_a_large_transaction_for_long(either):
+    """Only the replicas have the costly constraint, and the old primary returns while they work."""
+    primary, replicas = roles(either)
+    table = f"`{either.database}`.applied"
+    sql(either, primary, f"CREATE TABLE {table} (id INT PRIMARY KEY)")
+    either.wait_equal(primary)
+    for name in replicas:
+        slow = f"ALTER TABLE {table} ADD CHECK ({COSTLY})"
+        sql(either, name, "SET sql_log_bin = 0", "SET GLOBAL super_read_only = OFF", slow)
+    began = time.monotonic()
+    sql(either, primary, f"SELECT SUM({COSTLY}) FROM ({numbers(200)}) AS sample")
+    rows = int(200 * (LONG_SECONDS + 15) / (time.monotonic() - began))
+    before = either.wait_healthy()
+
+    sql(either, primary, "SET cte_max_recursion_depth = 1000000", f"INSERT INTO {table} {numbers(rows)}")
+    either.sandbox.kill(primary, Target.HOST)
+    either.wait(lambda s: s.quorum.ok and s.leader != primary, "the others have a leader")
+    wait_until(lambda: elected(either, replicas), what="a replica is chosen", timeout=60)
+    either.sandbox.start(primary, Target.HOST)
+
+    after = either.wait(lambda s: s.health == "ok", "all have applied it", timeout=400)
+    assert (after.primary in replicas, after.epoch) == (True, before.epoch + 1), either.story()
+    assert sql(either, after.primary, f"SELECT COUNT(*) FROM {table}") == ((rows,),)
+
+
+def elected(stage, names):
+    status = stage.status()
+    groups = [row.mysql.group for row in status.members if row.name in names]
+    return status.primary in names or any(group and group.role == "primary" for group in groups)
+
+
+@pytest.mark.parametrize("lock", ["FLUSH TABLES WITH READ LOCK", "LOCK TABLES app.raftctl_written READ"])
+def test_a_lock_that_stops_all_writes_is_critical_and_causes_no_failover(either, lock):
+    before = either.wait_healthy()
+    member = either.cluster.inventory.members()[before.primary]
+    with either.writing(patience=120.0) as writer:
+        with holding(either, before.primary, lock):
+            either.wait(lambda s: s.health == "critical" and "writes-stalled" in codes(s), "the stall is shown")
+            either.wait(lambda _: either.cluster.ask(member, 5.0).report.stall.seconds > LONG_SECONDS, "the deadline")
+        assert writer.wait_for(20, 60)
+    assert (either.wait_healthy().epoch, writer.errors) == (before.epoch, [])
+
+
+def test_a_primary_that_refuses_writes_is_critical(either):
+    before = either.wait_healthy()
+    sql(either, before.primary, "SET GLOBAL transaction_read_only = ON")
+    either.wait(lambda s: s.health == "critical" and "writes-stalled" in codes(s), "the refusal is shown")
+    sql(either, before.primary, "SET GLOBAL transaction_read_only = OFF")
+    assert either.wait_healthy().epoch == before.epoch
+
+
+def test_a_primary_whose_redo_log_is_full_is_critical_and_then_replaced(either):
+    primary, _ = roles(either)
+    with either.writing() as writer, full_redo_log(either, primary, primary):
+        stalled = either.wait(lambda s: "writes-stalled" in codes(s), "the stall is shown")
+        assert (stalled.health, stalled.failures_tolerated) == ("critical", 0)
+        either.wait_new_primary(primary)
+        assert writer.wait_for(20, 60)
+    either.verify(writer)
+
+
+def test_a_replica_whose_redo_log_is_full_is_named_and_writes_go_on_elsewhere(either):
+    primary, (first, second) = roles(either)
+    with either.writing() as writer, full_redo_log(either, first, primary):
+        either.wait(lambda s: "path-fails" in codes(s, first), "its test write hangs")
+        before = either.status()
+        either.sandbox.kill(primary, Target.MYSQLD)
+        either.wait(lambda s: s.epoch > before.epoch and s.primary in (primary, second), "another primary")
+        assert writer.wait_for(20, 90), either.story()
+    either.verify(writer)
+
+
+def test_a_saturated_thread_pool_causes_no_failover(distribution):
+    if distribution.version < (9, 7):
+        pytest.skip("this MySQL has no thread pool")
+    pool = "plugin_load_add = thread_pool.so\nthread_pool_size = 1\nthread_pool_stall_limit = 600\n"
+    with start_stage(settings=CALM, mysql_options=(OptionFile(f"[mysqld]\n{pool}"),)) as stage:
+        before = stage.wait_healthy()
+        assert sql(stage, before.primary, "SELECT @@thread_handling") == (("loaded-dynamically",),)
+        sessions = [root(stage, before.primary) for _ in range(12)]
+        busy = "SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))"
+        with ThreadPoolExecutor(len(sessions)) as clients:
+            queued = [clients.submit(conn.cursor().execute, busy) for conn in sessions]
+            stays(stage, before, without=["mysqld-unresponsive"])
+            assert not all(one.done() for one in queued)
+        assert stage.wait_healthy().epoch == before.epoch

@@ -1,0 +1,92 @@
+"""Rule R17 on real clusters: what a failover would need is tried beforehand, and raftctl repairs what is its own."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from raftctl.sandbox.cluster import Target
+from tests.support.as_root import UNLOGGED, codes, roles, sql
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize(
+    ("account", "change"),
+    [
+        ("raftctl_repl_{other}", "ALTER USER {account} IDENTIFIED BY 'other' ACCOUNT LOCK"),
+        ("raftctl_repl_{other}", "REVOKE BACKUP_ADMIN ON *.* FROM {account}"),
+        ("raftctl@localhost", "REVOKE RELOAD ON *.* FROM {account}"),
+        ("raftctl@'127.0.0.1'", "ALTER USER {account} ACCOUNT LOCK"),
+        ("raftctl_fence", "ALTER USER {account} REQUIRE X509"),
+        ("raftctl_read", "REVOKE SELECT ON performance_schema.metadata_locks FROM {account}"),
+    ],
+    ids=["password", "grant", "controller", "administrative port", "fence", "read"],
+)
+def test_a_broken_account_on_the_next_primary_is_repaired(either, account, change):
+    _, (first, second) = roles(either)
+    account = account.format(other=second)
+
+    def definition():
+        either.status()  # rehearsals are more frequent while somebody asks
+        created = sql(either, first, "SET print_identified_with_as_hex = ON", f"SHOW CREATE USER {account}")[0][0]
+        return created.partition(" REQUIRE ")[2], sql(either, first, f"SHOW GRANTS FOR {account}")
+
+    before = definition()
+    sql(either, first, *UNLOGGED, change.format(account=account))
+    wait_until(lambda: definition() == before, what="the repair", timeout=90)
+
+    either.wait_for_entries("accounts-repaired", first)
+    with either.writing() as writer:
+        either.make_primary(first)
+        assert writer.wait_for(20, 60)
+    either.verify(writer)
+    assert either.status().outsiders == ()
+
+
+def test_a_member_that_would_refuse_writes_is_named_and_passed_over(either):
+    primary, replicas = roles(either)
+    is_group = either.status().engine == "group"
+    first, second = sorted(replicas, key=lambda name: sql(either, name, "SELECT @@server_uuid") if is_group else name)
+    sql(either, first, "SET GLOBAL transaction_read_only = ON")
+    either.wait(lambda s: codes(s, first) & {"path-fails", "unfit"}, "a warning")
+    if is_group:
+        weight = "SELECT @@group_replication_member_weight"
+        wait_until(lambda: sql(either, first, weight) == ((0,),), what="the lowest weight", timeout=30)
+
+    either.sandbox.kill(primary, Target.MYSQLD)
+
+    either.wait(lambda s: s.primary == second, "the other replica takes over")
+    sql(either, first, "SET GLOBAL transaction_read_only = OFF")
+
+
+def test_a_stopped_applier_is_started_again(either):
+    primary, replicas = roles(either)
+    channel = "group_replication_applier" if either.status().engine == "group" else ""
+    with either.writing() as writer:
+        for name in replicas:
+            sql(either, name, f"STOP REPLICA SQL_THREAD FOR CHANNEL '{channel}'")
+        assert writer.wait_for(20, 60)
+    either.wait_equal(primary)
+
+
+def test_the_advice_for_a_deleted_binary_log_works(either, distribution):
+    """Only the member without the file is named, so the others have understood a request with tagged GTIDs."""
+    primary, (first, _) = roles(either)
+    tag = ["SET gtid_next = 'AUTOMATIC:by_hand'"] if distribution.version >= (8, 3) else []
+    sql(either, primary, *tag, f"CREATE TABLE `{either.database}`.tagged (id INT PRIMARY KEY)")
+    either.wait_equal(primary)
+    sql(either, primary, "FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
+    max(either.data_directory(first).glob("binlog.[0-9]*")).unlink()
+
+    def failing(status):
+        return [issue for issue in status.issues if issue.code == "path-fails"]
+
+    issues = failing(either.wait(lambda s: len(failing(s)) == 2, "both others fail to get it"))
+    assert {issue.member for issue in issues} == {first}
+    (command,) = {found for issue in issues for found in re.findall(r"`raftctl ([^`]+)`", issue.text)}
+    done = either.raftctl(*command.split(), "--yes")
+    assert done.returncode == 0, done
+    either.wait_healthy()
