@@ -49,7 +49,6 @@ class GroupView(msgspec.Struct, frozen=True):
     # The next two fields are read only on a server that is not ONLINE.
     error: str = ""  # MySQL's message about what has stopped the applier or the recovery
     failed_at: str = ""  # when the applier stopped with an error, by the server's clock
-    applier_stopped: bool = False
     # Only releases before 1.2.0 fill in the next two fields, and nothing reads them.
     waiting_commits: int = 0
     waiting_probes: int = 0

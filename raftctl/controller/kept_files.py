@@ -32,6 +32,8 @@ COVERED: Final = "covered.json"
 COPY_SECONDS_MAX: Final = 24 * 3600.0
 _RESERVE_BYTES_MIN: Final = 64 << 20
 _POLL_SECONDS: Final = 0.05
+_COPY: Final = ("cp", "-RH", "--preserve=mode,timestamps", "--reflink=auto")
+_PATHS_AT_ONCE: Final = 500  # a command line has a limit, and a server may have very many schemas
 
 
 class Copy(msgspec.Struct, frozen=True):
@@ -47,7 +49,7 @@ class Copy(msgspec.Struct, frozen=True):
 class Request(msgspec.Struct, frozen=True):
     """Asks the pre-start check for `copy`. It sets `error` if it fails.
 
-    `inside`: names in the data directory. `outside`: other paths. `gtids`: the transactions in these files."""
+    `inside`: names in the data directory. `outside`: other paths. `gtids`: the transactions that it secures."""
 
     copy: Copy
     inside: tuple[str, ...]
@@ -166,21 +168,22 @@ def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancell
     with contextlib.nullcontext() if is_own else untrusted_files.acting_as(files.owner):
         target.parent.mkdir(mode=0o700, exist_ok=True)
         target.mkdir(mode=0o700)
-        (target / ELSEWHERE).mkdir(mode=0o700)
     if is_own and os.geteuid() == 0:
-        for made in (target / ELSEWHERE, target):
-            os.chown(made, files.owner, -1)
+        os.chown(target, files.owner, -1)
 
     def why_to_stop() -> str:
         if is_crowded(target, request.copy.bytes):
             return f"the disk of {target} is getting full"
         return "the copy was cancelled" if is_cancelled() else "out of time" if time.monotonic() > deadline else ""
 
-    copy = ["cp", "-RH", "--preserve=mode,timestamps", "--reflink=auto"]
-    inside = [str(Path(files.datadir, name)) for name in request.inside]
-    for options, paths in ((["-t", "."], inside), (["--parents", "-t", ELSEWHERE], request.outside)):
-        if present := [path for path in paths if os.path.lexists(path)]:
-            _run([*copy, *options, "--", *present], target, files.owner, why_to_stop)
+    places = {".": [str(Path(files.datadir, name)) for name in request.inside]}
+    for path in request.outside:  # `cp --parents` of coreutils 9.1 fails for absolute paths
+        places.setdefault(f"{ELSEWHERE}{Path(path).parent}", []).append(path)
+    for place, paths in places.items():
+        _run(["mkdir", "-p", place], target, files.owner, why_to_stop)
+        present = [path for path in paths if os.path.lexists(path)]
+        for at in range(0, len(present), _PATHS_AT_ONCE):
+            _run([*_COPY, "-t", place, "--", *present[at : at + _PATHS_AT_ONCE]], target, files.owner, why_to_stop)
     _run(["sync", "--file-system", "."], target, files.owner, why_to_stop)
 
 

@@ -75,8 +75,6 @@ SELECT @@server_uuid AS server_uuid, own.VIEW_ID AS view_id, own.COUNT_TRANSACTI
        (SELECT GROUP_CONCAT(DISTINCT LAST_ERROR_NUMBER) FROM performance_schema.replication_applier_status_by_worker
         WHERE CHANNEL_NAME IN ('group_replication_applier', 'group_replication_recovery') AND LAST_ERROR_NUMBER <> 0)
         AS applier_errors,
-       (SELECT SERVICE_STATE FROM performance_schema.replication_applier_status
-        WHERE CHANNEL_NAME = 'group_replication_applier') AS applier_state,
        ({_SCHEMA_CHANGE}) AS schema_change
 FROM performance_schema.global_status AS one_row
 LEFT JOIN performance_schema.replication_group_member_stats AS own ON own.MEMBER_ID = @@server_uuid
@@ -161,7 +159,6 @@ def parse_view(own: Row, members: Sequence[Row]) -> GroupView:
         gtid_received=GTIDSet.parse(own["gtid_received"] or ""),
         settings=msgspec.json.decode(own["settings"] or "{}"),
         applier_errors=tuple(sorted(int(code) for code in (own["applier_errors"] or "").split(",") if code)),
-        applier_stopped=own.get("applier_state") == "OFF",
         schema_change=own["schema_change"] or "",
     )
 
@@ -278,10 +275,6 @@ def join(conn: Connection, account: GroupAccount, *, clone: bool = False, timeou
         conn.execute(_FORBID_FOUNDING, timeout=timeout)
         _start(conn, account, timeout=timeout)
     _require_majority(conn, timeout=timeout)
-
-
-def start_applier(conn: Connection) -> None:
-    conn.execute("START REPLICA SQL_THREAD FOR CHANNEL 'group_replication_applier'")
 
 
 def prove_commit(endpoint: Endpoint, *, timeout: float) -> None:

@@ -49,3 +49,4 @@ def write_to_innodb(conn: Connection) -> None:
     conn.execute("CREATE TEMPORARY TABLE mysql.raftctl_test (id INT PRIMARY KEY) ENGINE = InnoDB")
     conn.execute("INSERT INTO mysql.raftctl_test VALUES (1)")
     conn.execute("DROP TEMPORARY TABLE mysql.raftctl_test")
+    conn.execute("COMMIT")  # a switchover of a group waits for an idle session whose last statement was DDL

@@ -267,10 +267,6 @@ class UseGroupAccount(GroupAction, frozen=True):
     """Connect to the other members with this member's current password from now on."""
 
 
-class StartGroupApplier(GroupAction, frozen=True):
-    """Start the applier that somebody has stopped. MySQL leaves such a member ONLINE, and may elect it."""
-
-
 class ForceGroup(GroupAction, frozen=True):
     """Continue as the only member of a group that has lost its majority. `offline`: refuse clients first."""
 
@@ -349,7 +345,6 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     ChangeGroupMode: "switch between single-primary and multi-primary mode",
     ChangeGroupSettings: "change Group Replication settings",
     UseGroupAccount: "set the Group Replication password",
-    StartGroupApplier: "start the group's applier",
     ForceGroup: "continue as the only member of the MySQL group",
     HoldWrites: "make mysqld read-only",
     UnlockAccounts: "unlock replication accounts",

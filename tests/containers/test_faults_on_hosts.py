@@ -53,6 +53,23 @@ def test_a_restart_of_mysqld_by_systemctl_acknowledges_nothing_falsely(hosts: Co
     orders.verify(writer)
 
 
+def test_unlogged_rows_are_kept_with_the_rights_of_mysqlds_user(hosts: ContainerHosts, orders: Stage) -> None:
+    old = primary_of(orders)
+    hosts.sql(old, "SET sql_log_bin = 0; CREATE DATABASE alone; CREATE TABLE alone.t (id INT PRIMARY KEY)")
+    orders.make_primary(next(row.name for row in orders.status().members if row.name != old))
+    hosts.sql(old, "RESET BINARY LOGS AND GTIDS")
+
+    def copies(status):
+        return [
+            one for row in status.members if row.name == old for one in row.mysql.kept if one.path.endswith("-data")
+        ]
+
+    kept = copies(orders.wait(lambda s: s.health == "ok" and copies(s), "it is kept and rebuilt", timeout=300))[-1]
+    assert hosts.sh(old, f"stat -c %U {kept.path}/alone/t.ibd; stat -c %a {kept.path}").split() == ["mysql", "700"]
+    hosts.sh(old, kept.remove)
+    orders.wait(lambda s: kept not in copies(s), "it is no longer listed")
+
+
 def test_a_rolling_restart_stops_at_a_bad_option_and_continues(hosts: ContainerHosts, orders: Stage) -> None:
     old, since = primary_of(orders), orders.history()[-1].index
     pids = {row.name: hosts.main_pid(row.name, "mysql") for row in orders.status().members}

@@ -102,6 +102,22 @@ def test_unlogged_rows_are_kept_when_the_others_have_purged_what_a_member_needs(
     remove(either, kept)
 
 
+def test_logs_on_other_disks_are_kept_too(distribution):
+    elsewhere = (
+        "log_bin = /logs/binary/bin\ninnodb_log_group_home_dir = /logs/redo\ninnodb_undo_directory = /logs/undo\n"
+    )
+    with start_stage(settings=CALM, mysql_options=(OptionFile(f"[mysqld]\n{elsewhere}"),)) as stage:
+        with former_primary(stage) as old:
+            write(stage, old, *ONLY_HERE, *PURGE)
+
+        kept = kept_directory(stage, old)
+
+        names = ("innodb_log_group_home_dir", "innodb_undo_directory")
+        moved = [f"--{name}={kept.path}/.elsewhere{sql(stage, old, f'SELECT @@{name}')[0][0]}" for name in names]
+        assert list(Path(kept.path, ".elsewhere").rglob("bin.0*"))
+        assert rows_in(stage, kept, *moved) == ((7,),)
+
+
 def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
     with start_stage(settings=CALM, disks=True) as stage:
         with former_primary(stage) as old:

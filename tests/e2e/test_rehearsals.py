@@ -62,16 +62,6 @@ def test_a_member_that_would_refuse_writes_is_named_and_passed_over(either):
     sql(either, first, "SET GLOBAL transaction_read_only = OFF")
 
 
-def test_a_stopped_applier_is_started_again(either):
-    primary, replicas = roles(either)
-    channel = "group_replication_applier" if either.status().engine == "group" else ""
-    with either.writing() as writer:
-        for name in replicas:
-            sql(either, name, f"STOP REPLICA SQL_THREAD FOR CHANNEL '{channel}'")
-        assert writer.wait_for(20, 60)
-    either.wait_equal(primary)
-
-
 def test_the_advice_for_a_deleted_binary_log_works(either, distribution):
     """Only the member without the file is named, so the others have understood a request with tagged GTIDs."""
     primary, (first, _) = roles(either)

@@ -90,8 +90,6 @@ class GroupActions:
                 group.change_settings(conn, dict(settings), timeout=LEAVE_SECONDS)
             case do.UseGroupAccount():
                 group.use_account(conn, self._account(), timeout=LEAVE_SECONDS)
-            case do.StartGroupApplier():
-                group.start_applier(conn)
             case do.ForceGroup(offline):
                 if offline:
                     fencing.set_offline(conn, timeout=conn.timeout)

@@ -87,7 +87,8 @@ class Keeper:
             raise OSError(f"neither {self._directory} nor {files.datadir} has room for {size >> 20} MiB and a reserve")
         until = int(time.time()) + KEEP_SECONDS if is_precaution else 0
         copy = Copy(str(place / _name("data")), size, why, until, is_missed)
-        kept_files.store(self._directory / REQUEST, Request(copy, inside, tuple(map(str, outside)), str(gtids)))
+        secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
+        kept_files.store(self._directory / REQUEST, Request(copy, inside, tuple(map(str, outside)), secured))
         self.note = f"copies its data directory ({size >> 20} MiB) to {copy.path} before the rebuild"
 
     def withdraw(self) -> None:

@@ -548,8 +548,6 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
         case do.RepairAccounts(members, own):
             whose = ", ".join([*(["the controller"] if own else []), *members])
             return Event.ACCOUNTS_REPAIRED, f"mysqld had refused the account of {whose} in a rehearsal"
-        case do.StartGroupApplier():
-            return Event.APPLIER_STOPPED, "somebody has stopped the group's applier: raftctl has started it again"
         case do.HoldWrites():
             return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
         case do.UnlockAccounts() if names:

@@ -40,7 +40,6 @@ from raftctl.planner.actions import (
     LeaveGroup,
     LockAccounts,
     Rebuild,
-    StartGroupApplier,
     StopReceiver,
     UnlockAccounts,
     UseGroupAccount,
@@ -197,9 +196,6 @@ def _upkeep(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     """Keep the settings and accounts of a member that is ONLINE."""
     group = view_of(seen)
     actions = keep_settings(seen)
-    is_left_alone = (me in state.drains or state.paused is not None) and not group.is_primary
-    if group.applier_stopped and not group.applier_errors and not is_left_alone:
-        actions += (StartGroupApplier(),)
     if checks := check_accounts(state, context):
         actions += (*checks, _unlock(state))  # somebody may have locked one by hand
     if context.tests_commit:

@@ -150,7 +150,7 @@ class Run:
                 outcome.error, is_fit = traceback.format_exc(), False
             outcome.seconds = round(time.monotonic() - began, 1)
             self.outcomes.append(outcome)
-            if outcome.violations or outcome.error:
+            if outcome.violations or outcome.error or outcome.steps:
                 self._keep_logs(bench.stage, outcome)
         self._tell(f"{kind.name} on {outcome.whom}, {outcome.failure}: {_verdict(outcome)} ({outcome.seconds:.0f} s)")
         (self._directory / "result.json").write_text(json.dumps(self.result(), indent=1))

@@ -7,9 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from raftctl.controller import kept_files
 from raftctl.errors import MySQLError
 from raftctl.mysql.clone import AfterClone, clone_from, clone_progress, is_cloning, was_refused
 from raftctl.mysql.erasing import NOTHING, clear
+from raftctl.mysql.files import server_files
 from raftctl.mysql.observe import observe
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, follow, start_members, values
@@ -54,6 +56,30 @@ def test_a_rebuilt_server_has_everything_and_replicates(mysqld_factory: MySQLFac
     writers.write(db1, 5).result()
     follow(db2, db1)
     wait_until(lambda: values(db2) == [0, 1, 2, 3, 4, 5], what="db2 to catch up")
+
+
+def test_a_copy_inside_the_data_directory_survives_crash_recovery_and_clone(mysqld_factory, writers, tmp_path):
+    donor, recipient = start_members(mysqld_factory, "db1", "db2")
+    writers.write(donor, 1).result()
+    wait_until(lambda: values(recipient) == [1], what="db2 has a table")
+    with recipient.admin() as conn:
+        files = server_files(conn, timeout=DEADLINE_S)
+    recipient.server.kill()
+    target = recipient.server.datadir / kept_files.IN_DATADIR / "1-data"
+    request = kept_files.Request(kept_files.Copy(str(target), 1, ""), tuple(kept_files.names_in(files)), (), "")
+    kept_files.store(tmp_path / kept_files.REQUEST, request)
+    kept_files.carry_out(tmp_path, files, request, is_cancelled=lambda: False)
+    before = {path: path.stat().st_mtime_ns for path in target.rglob("*")}
+
+    recipient.server.start()
+    with recipient.admin() as conn:
+        clone_from(conn, donor.as_source_of(recipient), clear(NOTHING), timeout=DEADLINE_S)
+    recipient.server.wait_exit()
+    recipient.server.start()
+
+    assert values(recipient) == [1]
+    assert target / "mysql.ibd" in before
+    assert {path: path.stat().st_mtime_ns for path in target.rglob("*")} == before
 
 
 def test_a_refused_clone_changes_nothing(mysqld_factory: MySQLFactory) -> None:

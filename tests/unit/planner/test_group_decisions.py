@@ -377,6 +377,16 @@ def test_a_member_whose_group_hangs_is_restarted_unless_failover_is_off() -> Non
         assert decide_local(state, "db1", seen, context).actions == ended
 
 
+@pytest.mark.parametrize(("size", "gives_way"), [(2, False), (3, True)])
+def test_an_elected_primary_that_cannot_apply_gives_way_if_a_majority_is_left(size, gives_way) -> None:
+    me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
+    others = [GroupMember(f"u{n}", f"db{n}:3306", GroupState.ONLINE, is_primary=False) for n in range(2, size + 1)]
+    seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me, *others)))
+    proofs = Proofs(accounts=STATE.accounts, locked=())
+    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, stall=Stall("innodb", 20.0, ""))
+    assert (do.LeaveGroup(kill=True) in decide_local(STATE, "db1", seen, context).actions) == gives_way
+
+
 @pytest.mark.parametrize("is_due", [True, False])
 def test_a_primary_finds_out_whether_its_group_works(is_due: bool) -> None:
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)

@@ -172,7 +172,7 @@ def test_a_primary_whose_redo_log_is_full_is_critical_and_then_replaced(either):
 def test_a_replica_whose_redo_log_is_full_is_named_and_writes_go_on_elsewhere(either):
     primary, (first, second) = roles(either)
     with either.writing() as writer, full_redo_log(either, first, primary):
-        either.wait(lambda s: "path-fails" in codes(s, first), "its test write hangs")
+        either.wait(lambda s: {"path-fails", "mysqld-unresponsive"} & codes(s, first), "its write or its probe hangs")
         before = either.status()
         either.sandbox.kill(primary, Target.MYSQLD)
         either.wait(lambda s: s.epoch > before.epoch and s.primary in (primary, second), "another primary")

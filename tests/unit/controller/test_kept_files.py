@@ -1,0 +1,69 @@
+"""Rule R15: the copy of a data directory, and its removal."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from raftctl.controller import kept_files
+from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Request
+from raftctl.controller.mysqld.keeper import Keeper
+from raftctl.mysql.files import ServerFiles
+
+
+def copy_of(tmp_path, *outside):
+    state, data = tmp_path / "state", tmp_path / "data"
+    state.mkdir()
+    (data / "app").mkdir(parents=True, exist_ok=True)
+    (data / "app" / "t.ibd").write_text("rows")
+    files = ServerFiles(str(data), str(data / "binlog.index"), str(data / "ibdata1"), os.geteuid())
+    target = state / "kept" / "1-data"
+    request = Request(Copy(str(target), 4, "a test"), tuple(kept_files.names_in(files)), tuple(map(str, outside)), "")
+    kept_files.store(state / REQUEST, request)
+    kept_files.carry_out(state, files, request, is_cancelled=lambda: False)
+    return state, target
+
+
+def test_a_copy_has_the_files_from_other_disks_too(tmp_path):
+    undo = tmp_path / "-other disk" / "undo_001"
+    undo.parent.mkdir()
+    undo.write_text("undo")
+    state, target = copy_of(tmp_path, undo)
+    assert (target / "app" / "t.ibd").read_text() == "rows"
+    assert (target / kept_files.ELSEWHERE / undo.relative_to("/")).read_text() == "undo"
+    assert ([one.path for one in kept_files.recorded(state)], (state / REQUEST).exists()) == ([str(target)], False)
+
+
+def test_a_copy_that_fails_leaves_nothing_and_allows_no_clone(tmp_path):
+    (tmp_path / "gone.ibd").symlink_to("nowhere")
+    state, target = copy_of(tmp_path, tmp_path / "gone.ibd")
+    assert "gone.ibd" in kept_files.load(state / REQUEST, Request).error
+    assert (target.exists(), (state / COVERED).exists(), kept_files.recorded(state)) == (False, False, [])
+
+
+def test_removing_a_copy_follows_no_link(tmp_path):
+    (tmp_path / "precious" / "1-data").mkdir(parents=True)
+    (tmp_path / kept_files.IN_DATADIR).symlink_to(tmp_path / "precious")
+    with pytest.raises(NotADirectoryError):
+        kept_files.remove(tmp_path / kept_files.IN_DATADIR / "1-data")
+    assert (tmp_path / "precious" / "1-data").exists()
+
+
+@pytest.mark.parametrize(("is_crowded", "left"), [(False, ["only", "recent"]), (True, ["only"])])
+async def test_only_a_precaution_gives_way_to_time_or_a_full_disk(tmp_path, monkeypatch, is_crowded, left):
+    monkeypatch.setattr(kept_files, "is_crowded", lambda *_: is_crowded)
+    for name, until in {"old": 1, "only": 0, "recent": int(time.time()) + 3600}.items():
+        (tmp_path / "kept" / name).mkdir(parents=True)
+        kept_files.record(tmp_path, Copy(str(tmp_path / "kept" / name), 1, name, until))
+    keeper = Keeper(SimpleNamespace(directory=tmp_path, history=SimpleNamespace(add=lambda *_: None)))
+    running = asyncio.create_task(keeper.run())
+    async with asyncio.timeout(30):
+        while not keeper.kept:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    running.cancel()
+    assert [one.why for one in keeper.kept] == left
+    assert sorted(path.name for path in (tmp_path / "kept").iterdir() if path.is_dir()) == left
