@@ -84,7 +84,7 @@ AWAY: Final = "start its host and its controller. If it is lost for good, run `r
 WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
 FAILING: Final = (
     "this does not end by waiting: remove the cause of the error. `raftctl member rejoin {member}` tries again, "
-    "`raftctl bootstrap` restores raftctl's options and plugins, `raftctl member rebuild {member}` replaces its data"
+    "`raftctl member rebuild {member}` replaces its data. For a missing plugin or option, run `raftctl bootstrap`"
 )
 FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
 IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"

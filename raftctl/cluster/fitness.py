@@ -41,6 +41,7 @@ class Shared(msgspec.Struct, frozen=True):
     filters: tuple[str, ...] | None = None
     variables: dict[str, str] = {}
     uncopied_tables: tuple[str, ...] = ()
+    read_only_schemas: int | None = None  # None if its release does not tell
 
 
 class Fitness(msgspec.Struct, frozen=True):

@@ -22,10 +22,11 @@ from raftctl.mysql.sessions import kill
 
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). MySQL refuses all other queries
 # while a group changes its primary, and this query must find the clients that block that change.
+# In MySQL's thread pool, a client's thread is named tp_one_connection.
 _CLIENTS = """
 SELECT PROCESSLIST_ID AS id, CONCAT(PROCESSLIST_USER, '@', PROCESSLIST_HOST) AS account
 FROM performance_schema.threads
-WHERE NAME = 'thread/sql/one_connection' AND PROCESSLIST_USER <> %s AND THREAD_ID IN ({blocking}) {only}
+WHERE RIGHT(NAME, 14) = 'one_connection' AND PROCESSLIST_USER <> %s AND THREAD_ID IN ({blocking}) {only}
 """
 
 # A session blocks the applier with a row lock or a conflicting metadata lock. The metadata lock of an ordinary read or
@@ -48,7 +49,8 @@ _OF_THE_APPLIER = f"""
 
 _OF_ACCOUNTS = """
   SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
-  WHERE OBJECT_TYPE IN ('BACKUP LOCK', 'GLOBAL') AND LOCK_TYPE = 'SHARED' AND LOCK_STATUS = 'GRANTED'
+  WHERE LOCK_STATUS = 'GRANTED' AND (OBJECT_TYPE IN ('BACKUP LOCK', 'GLOBAL') AND LOCK_TYPE = 'SHARED'
+    OR OBJECT_SCHEMA = 'mysql' AND LOCK_TYPE IN ('SHARED_READ_ONLY', 'SHARED_NO_READ_WRITE'))
 """
 
 _QUERIES = """

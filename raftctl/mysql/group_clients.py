@@ -18,7 +18,7 @@ _PICOSECONDS: Final = 10**12
 _LONG_RUNNING: Final = """
 SELECT PROCESSLIST_ID AS id, CONCAT(PROCESSLIST_USER, '@', PROCESSLIST_HOST) AS account
 FROM performance_schema.threads
-WHERE NAME IN ('thread/sql/one_connection', 'thread/sql/event_worker')
+WHERE (RIGHT(NAME, 14) = 'one_connection' OR NAME = 'thread/sql/event_worker')
   AND PROCESSLIST_USER <> %s AND PROCESSLIST_USER NOT LIKE %s
   AND (THREAD_ID IN (SELECT THREAD_ID FROM performance_schema.events_transactions_current
                      WHERE STATE = 'ACTIVE' AND TIMER_WAIT >= %s)

@@ -80,6 +80,11 @@ def ignored_server_ids(conn: Connection) -> set[str]:
     return {f"IGNORE_SERVER_IDS = {ids}" for row in rows if (ids := row["Replicate_Ignore_Server_Ids"])}
 
 
+def read_only_schemas(conn: Connection) -> int:
+    """Count them. The applier writes there all the same, so only a promotion would show the difference."""
+    return int(conn.scalar("SELECT COUNT(*) FROM information_schema.SCHEMATA_EXTENSIONS WHERE OPTIONS = 'READ ONLY=1'"))
+
+
 def completed_clone(conn: Connection) -> str:
     """Return when the CLONE began from which this server has its data, "" if there is none."""
     began = "SELECT CAST(BEGIN_TIME AS CHAR) FROM performance_schema.clone_status WHERE STATE = 'Completed'"

@@ -4,8 +4,34 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from raftctl.mysql.version import ServerVersion
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
+
+
+def test_a_replica_whose_gtids_were_reset_is_rebuilt_and_applies_nothing_twice(stage, distribution):
+    _, (first, _) = roles(stage)
+    with stage.writing() as writer:
+        stage.wait(lambda s: all(row.mysql.gtid_executed for row in s.members), "the controllers see transactions")
+        sql(stage, first, ServerVersion(*distribution.version).reset_binary_logs)
+        stage.wait_for_entries("rebuilt", first)
+    stage.verify(writer)
+
+
+def test_a_replica_that_claims_transactions_is_named_but_not_one_that_purges_its_logs(stage):
+    primary, (first, second) = roles(stage)
+    ((source,),) = sql(stage, primary, "SELECT @@server_uuid")
+    with stage.writing() as writer:
+        sql(stage, second, *["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"] * 20)
+        assert writer.wait_for(100, 60)
+    ahead = stage.executed(primary).restrict(source).count() + 5
+    sql(stage, first, f"SET GLOBAL gtid_purged = '+{source}:{ahead}'")
+    with stage.writing() as writer:
+        status = stage.wait(lambda s: "rows-missing" in codes(s, first), "it is named")
+        assert "rows-missing" not in codes(status, second)
+        done = stage.raftctl("member", "rebuild", first, "--yes")
+        assert done.returncode == 0, done
+    stage.verify(writer)
 
 
 def test_a_failover_after_a_reset_of_the_relay_logs_needs_the_flag(stage):

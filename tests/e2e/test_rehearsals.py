@@ -7,7 +7,7 @@ import re
 import pytest
 
 from raftctl.sandbox.cluster import Target
-from tests.support.as_root import UNLOGGED, codes, roles, sql
+from tests.support.as_root import UNLOGGED, codes, holding, roles, sql
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
@@ -60,6 +60,25 @@ def test_a_member_that_would_refuse_writes_is_named_and_passed_over(either):
 
     either.wait(lambda s: s.primary == second, "the other replica takes over")
     sql(either, first, "SET GLOBAL transaction_read_only = OFF")
+
+
+def test_a_schema_that_is_read_only_on_one_replica_is_named(either):
+    _, (first, _) = roles(either)
+    sql(either, first, *UNLOGGED, "ALTER SCHEMA app READ ONLY = 1")
+    either.wait(lambda s: "path-fails" in codes(s, first), "a warning")
+    sql(either, first, *UNLOGGED, "ALTER SCHEMA app READ ONLY = 0")
+    either.wait_healthy()
+
+
+def test_a_backup_that_locks_the_accounts_holds_up_no_failover(either):
+    primary, (first, second) = roles(either)
+    lock = "LOCK TABLES mysql.user READ"
+    with either.writing() as writer, holding(either, first, lock), holding(either, second, lock):
+        either.sandbox.kill(primary, Target.HOST)
+        either.wait_new_primary(primary)
+        assert writer.wait_for(20, 60), either.story()
+    either.sandbox.start(primary, Target.HOST)
+    either.verify(writer)
 
 
 def test_the_advice_for_a_deleted_binary_log_works(either, distribution):

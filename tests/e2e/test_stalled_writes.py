@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 import pytest
 
+from raftctl.controller.mysqld.observer import PROBE_SECONDS
 from raftctl.planner.stalls import STALL_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.dba_files import OptionFile
@@ -187,10 +188,21 @@ def test_a_saturated_thread_pool_causes_no_failover(distribution):
     with start_stage(settings=CALM, mysql_options=(OptionFile(f"[mysqld]\n{pool}"),)) as stage:
         before = stage.wait_healthy()
         assert sql(stage, before.primary, "SELECT @@thread_handling") == (("loaded-dynamically",),)
+        done, waits = threading.Event(), []
+
+        def client(conn):
+            while not done.is_set():
+                conn.cursor().execute("SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))")
+                began = time.monotonic()
+                conn.ping(reconnect=False)
+                waits.append(time.monotonic() - began)
+
         sessions = [root(stage, before.primary) for _ in range(12)]
-        busy = "SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))"
         with ThreadPoolExecutor(len(sessions)) as clients:
-            queued = [clients.submit(conn.cursor().execute, busy) for conn in sessions]
-            stays(stage, before, without=["mysqld-unresponsive"])
-            assert not all(one.done() for one in queued)
+            clients.map(client, sessions)
+            try:
+                stays(stage, before, without=["mysqld-unresponsive"])
+            finally:
+                done.set()
+        assert max(waits) > PROBE_SECONDS, "a probe would have queued behind these clients"
         assert stage.wait_healthy().epoch == before.epoch

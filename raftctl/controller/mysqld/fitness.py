@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from raftctl.cluster.events import Event
+from raftctl.cluster.facts import PathFailure
 from raftctl.cluster.fitness import Fitness, Shared, Violated
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
@@ -26,8 +27,9 @@ from raftctl.errors import MySQLError
 from raftctl.formats import from_stored, to_stored
 from raftctl.mysql import running_facts
 from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.group import never_wait
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker
+from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, skipped_between
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.running import COMPARED, UNFIT, judge_running
 from raftctl.mysql.server_facts import (
@@ -57,6 +59,7 @@ class _Reading(NamedTuple):
     is_whole: bool  # the filters of the binary log are known
     clone: str
     other_engines: dict[str, bool]  # {table: whether it has rows}
+    read_only_schemas: int = 0
 
 
 class FitnessWatch:
@@ -64,6 +67,8 @@ class FitnessWatch:
 
     def __init__(self, context: MysqldContext, *, on_change: Callable[[], None]) -> None:
         self.fitness = Fitness()
+        self.failure: PathFailure | None = None  # why applications could not write here after a promotion
+        self._schemas_equal_at = context.clock()
         self._context = context
         self._on_change = on_change
         self._file = context.directory / FILE
@@ -112,6 +117,8 @@ class FitnessWatch:
         earlier = before.observation if before.session == probe.session else None
         if earlier is not None and state.phase is Phase.STEADY:
             self._note_applier(earlier, seen, state)
+        if earlier is not None and (skipped := skipped_between(earlier, seen)):
+            self._record = replace(self._record, skipped=str(skipped))
         if earlier is None or earlier.by_hand != seen.by_hand or self._record != self._saved:
             self._due.set()
         self._judge(state)
@@ -191,6 +198,8 @@ class FitnessWatch:
         record, rebuild = self._record, f"`raftctl member rebuild {self._context.me}`"
         if record.emptied:
             return f"{_emptied(record.emptied)}. Run ALTER TABLE ... ENGINE=InnoDB on the primary, then {rebuild}"
+        if record.skipped:
+            return f"lacks the rows of {record.skipped}, which somebody has added to gtid_purged. Run {rebuild}"
         if removed := record.uncommon(record.applied_under_common):
             return f"lacks the rows that {', '.join(removed)} dropped while all data members had it. Run {rebuild}"
         return ""
@@ -222,6 +231,7 @@ class FitnessWatch:
             filters=tuple(sorted({*seen.by_hand.filters, *reading.filters})) if reading.is_whole else None,
             variables={name: reading.facts.variables.get(name, "") for name in COMPARED},
             uncopied_tables=tuple(table for table, has_rows in reading.other_engines.items() if has_rows)[:NAMES_MAX],
+            read_only_schemas=reading.read_only_schemas,
         )
 
     # --- every few seconds -----------------------------------------------------------------------------
@@ -241,6 +251,7 @@ class FitnessWatch:
             state, before = self._context.log.state, self.fitness
             self._reading = reading
             self._note_clone(reading, state)
+            self._note_schemas(reading, state)
             if reading.clone in ("", self._record.clone):
                 self._clone_session = session
             if reading.facts.variables["offline_mode"] == "OFF":  # a rebuild changes settings for its own needs
@@ -263,6 +274,7 @@ class FitnessWatch:
         if self._conn is None or self._conn.has_hung_up():
             endpoint = dataclasses.replace(self._context.endpoint, program=WATCHER)
             self._conn = connect(endpoint, connect_timeout=_CALL_SECONDS, timeout=_CALL_SECONDS)
+            never_wait(self._conn)
             self._binlog_filters, self._ask_again_at = None, 0.0
         conn, now = self._conn, self._context.clock()
         facts = running_facts.read_settings(conn)
@@ -281,7 +293,19 @@ class FitnessWatch:
         tables: dict[str, bool] = {}
         with contextlib.suppress(PermissionError):
             tables = self._other_engines.tables(facts.variables["datadir"])
-        return _Reading(facts, frozenset(filters), self._binlog_filters is not None, clone, tables)
+        closed = running_facts.read_only_schemas(conn)
+        return _Reading(facts, frozenset(filters), self._binlog_filters is not None, clone, tables, closed)
+
+    def _note_schemas(self, reading: _Reading, state: ClusterState) -> None:
+        """The primary reads its own at another moment, so only a difference that lasts counts."""
+        theirs, now = self._shared_by(state.primary), self._context.clock()
+        is_candidate = state.primary != self._context.me and self._context.me in state.data_members
+        most = theirs.read_only_schemas if theirs and is_candidate else None
+        if most is None or reading.read_only_schemas <= most:
+            self._schemas_equal_at, self.failure = now, None
+        elif now - self._schemas_equal_at > 2.5 * CHECK_SECONDS:
+            why = "a schema is READ ONLY there, but not on the primary; see information_schema.SCHEMATA_EXTENSIONS"
+            self.failure = PathFailure(0, why, lasts=True)
 
     def _note_clone(self, reading: _Reading, state: ClusterState) -> None:
         """Start a new record if a CLONE has replaced the data. A new server UUID proves nothing (rule R9)."""

@@ -324,7 +324,8 @@ class MysqldReconciler:
             executed = probe.observation.gtid_executed if probe.observation else None
             self._disk_waits = self._disk.check(directories_of(self._observer.files), executed=executed)
         fitness = self.fitness.observed(probe, self._log.state, confirmed=known.confirmed)
-        no_writes = {self._context.me: self.progress.failure} if self.progress.failure else {}
+        failure = self.progress.failure or self.fitness.failure
+        no_writes = {self._context.me: failure} if failure else {}
         return msgspec.structs.replace(
             known,
             lease_valid=self._lease_valid(),

@@ -28,7 +28,8 @@ class DataRecord(msgspec.Struct, frozen=True):
         gets only after a switchover. The setting drops no row by itself, and this server's rows were the cluster's.
     `emptied`: the tables that the CLONE has left empty.
     `peers`: the last known filters of the other data members. A failover needs them while the primary is silent.
-    `running_channels`: the named channels that ran at the last probe."""
+    `running_channels`: the named channels that ran at the last probe.
+    `skipped`: transactions of a primary that it has only by name (`skipped_between`)."""
 
     clone: str | None = None
     applied_under: tuple[str, ...] = ()
@@ -38,6 +39,7 @@ class DataRecord(msgspec.Struct, frozen=True):
     emptied: tuple[str, ...] = ()
     peers: dict[str, tuple[str, ...]] = {}
     running_channels: tuple[str, ...] = ()
+    skipped: str = ""
 
     def uncommon(self, filters: Iterable[str]) -> list[str]:
         """Return those of `filters` that another data member is known to lack."""
@@ -58,6 +60,17 @@ class DataRecord(msgspec.Struct, frozen=True):
         if self.clone is None:  # the first look at these data: they are not new
             return replace(self, clone=clone, emptied=tuple(emptied))
         return DataRecord(clone=clone, emptied=tuple(emptied), peers=self.peers, running_channels=self.running_channels)
+
+
+def skipped_between(earlier: MySQLObservation, seen: MySQLObservation) -> GTIDSet:
+    """Return the source's transactions that somebody has added to `gtid_purged`, so that the applier skips them.
+
+    PURGE BINARY LOGS adds only executed ones, and the oldest first."""
+    source = seen.channel.source_uuid if seen.channel else ""
+    if not source or seen.gtid_purged == earlier.gtid_purged:
+        return GTIDSet()
+    logged = earlier.gtid_executed - seen.gtid_purged
+    return (seen.gtid_purged - earlier.gtid_executed).restrict(source) if logged else GTIDSet()
 
 
 class FilterTracker:

@@ -200,7 +200,8 @@ def _upkeep(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         actions += (*checks, _unlock(state))  # somebody may have locked one by hand
     if context.tests_commit:
         actions += (FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
-    if not context.password_in_use:
+    # A member can join only if the others log in there. No rehearsal sees the password that MySQL has stored for that.
+    if not context.password_in_use or (checks and len(group.members) < len(state.sync_set)):
         actions += (UseGroupAccount(),)
     is_avoided = (context.disk_stalled or context.is_hard_to_reach) and not group.is_primary
     if wrong := wrong_settings(state, me, group, is_avoided=is_avoided):
@@ -346,7 +347,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     if errant:
         why = f"it has {errant.count()} transactions that {primary} lacks: {errant}"
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}", errant=errant)
-    if not seen.gtid_executed and not _is_new(state, context.proofs.primary_executed):
+    if not seen.gtid_executed and (context.lost or not _is_new(state, context.proofs.primary_executed)):
         return LocalPlan((Rebuild(primary, "it has no data"),), note="is rebuilt: it has no data")
     if context.needs_purged:  # else MySQL would run CLONE by itself, and keep nothing (rule R15)
         why = f"all others have purged binary logs that {me} needs"

@@ -158,6 +158,9 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
     if context.lost.restrict(seen.server_uuid):
         return _stop_and_rebuild(state, me, seen, "it has lost transactions that it wrote as primary")
+    if any(lost.first == 1 for lost in context.lost.intervals()):
+        # Older data lack only the last transactions. Here the rows may still exist, and must not be applied twice.
+        return _stop_and_rebuild(state, me, seen, "its GTIDs were reset")
     if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
         return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
     if discarding := _discard_unreadable(state, me, seen, context):
@@ -308,7 +311,9 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         return _rebuild(state, me, "it is new")
     if me in state.locked:
         return LocalPlan(note=f"waits to be admitted by {primary}")
-    return LocalPlan((PointTo(primary), StartReceiver(), StartApplier()), note=f"follows {primary}")
+    # Beside an applier that catches up, each change of an account takes seconds.
+    accounts = () if me in state.sync_set else keep_accounts(state, context)
+    return LocalPlan((PointTo(primary), StartReceiver(), *accounts, StartApplier()), note=f"follows {primary}")
 
 
 def _repoint_delayed(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
