@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 DIRECTORY: Final = "kept"  # in the controller's directory: the records, and most copies
 IN_DATADIR: Final = ".raftctl-kept"  # InnoDB does not search hidden directories
-ELSEWHERE: Final = ".elsewhere"  # in a copy: the files from outside the data directory, with their whole paths
+ELSEWHERE: Final = "raftctl-elsewhere"  # in a copy: the files from outside the data directory, with their whole paths
 REQUEST: Final = "keep-request.json"
 COVERED: Final = "covered.json"
 COPY_SECONDS_MAX: Final = 24 * 3600.0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -39,6 +40,13 @@ class RelayLogs:
         """Return the files that exist, whatever the index says. Raises OSError."""
         index = self.datadir / self.index
         return sorted(p for p in index.parent.iterdir() if p.stem == index.stem and p.suffix[1:].isdigit())
+
+    def check(self) -> None:
+        """Raise OSError if `sync` would not find the files. A sync here could swallow an I/O error (rule R13)."""
+        index = self.datadir / self.index
+        if not _names(index, self.owner):
+            raise FileNotFoundError(errno.ENOENT, f"{index} lists no relay log")
+        _require_all(index, self.owner, lambda name: (self.datadir / name).exists())
 
     def sync(self, *, timeout: float) -> None:
         """Sync the files. This is cheap if they are on disk already.
@@ -77,8 +85,12 @@ def sync_each_event(conn: Connection, *, on: bool, timeout: float) -> None:
 
 def _sync_all(datadir: Path, place: str, owner: int | None) -> None:
     index = datadir / place
-    missing = {name for name in _names(index, owner) if not _sync(datadir / name, owner)}
+    _require_all(index, owner, lambda name: _sync(datadir / name, owner))
     sync_directory(index.parent)
+
+
+def _require_all(index: Path, owner: int | None, is_there: Callable[[str], bool]) -> None:
+    missing = {name for name in _names(index, owner) if not is_there(name)}
     # A file that was applied and removed meanwhile is no longer in the index. Any other missing file may hold
     # transactions that were never applied, so this member cannot report them as durable.
     if lost := missing.intersection(_names(index, owner)):

@@ -75,7 +75,12 @@ def stop_receiver(conn: Connection, *, spare: Collection[int], timeout: float) -
 
     Call this only on mysqld's own host. It may kill old sessions of raftctl, except the thread ids in `spare`."""
     stop_receiving(conn, spare=spare, timeout=timeout)
-    sync_relay_logs(conn, timeout=timeout)  # the reported transactions must survive a power failure
+    try:
+        sync_relay_logs(conn, timeout=timeout)  # the reported transactions must survive a power failure
+    except MySQLError as error:
+        # A running applier still reads a deleted file, and what it has applied is on disk.
+        if not isinstance(error.__cause__, FileNotFoundError) or applier_state(conn) != "ON" or unapplied(conn):
+            raise
 
 
 def stop_receiving(conn: Connection, *, spare: Collection[int], timeout: float) -> None:

@@ -50,6 +50,7 @@ from raftctl.planner.stalls import (
     closed_primary,
     stalled_applier,
 )
+from raftctl.planner.view import receives
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
 ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist
@@ -210,6 +211,10 @@ class Memory:
             self.high_water.replaced()
         elif seen is not None:
             self.went_backwards = self.high_water.note(state, self._me, probe.session, seen, now)
+        is_news = rehearsal.finds_relay_log_broken(self.report, known.failed_paths)
+        if is_news and state.primary and receives(state, self.report):  # so a primary can replace it at once
+            self.high_water.held = msgspec.structs.replace(self.high_water.held, forgot=True)
+            self.went_backwards = known.failed_paths[self._me].text
         if self.high_water.held.forgot and not known.forgot:
             known = msgspec.structs.replace(known, forgot=True)
         self._twin = rehearsal.twin(state, self._me, seen or self.report.observation, known.reports)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.facts import MemberReport, PathFailure
+from raftctl.cluster.facts import BROKEN_RELAY_LOG, MemberReport, PathFailure
 from raftctl.cluster.fitness_issues import describe_path
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
@@ -52,6 +52,15 @@ def repair(
     refused = sorted(m for m, failure in told.items() if failure and failure.is_about_account)
     members = tuple(m for m in refused if m != me and m not in state.locked)
     return RepairAccounts(members, own=me in refused) if members or me in refused else None
+
+
+def finds_relay_log_broken(before: MemberReport, own: Mapping[str, PathFailure]) -> bool:
+    """Whether the rehearsals `own` have newly confirmed that files of the relay log are gone (rule R16)."""
+
+    def is_broken(failure: PathFailure | None) -> bool:
+        return failure is not None and failure.lasts and failure.code == BROKEN_RELAY_LOG
+
+    return is_broken(own.get(before.member)) and not is_broken(before.failed_paths.get(before.member))
 
 
 def twin(state: ClusterState, me: str, seen: MySQLObservation | None, reports: Mapping[str, MemberReport]) -> str:

@@ -56,7 +56,8 @@ def test_a_restart_of_mysqld_by_systemctl_acknowledges_nothing_falsely(hosts: Co
 def test_unlogged_rows_are_kept_with_the_rights_of_mysqlds_user(hosts: ContainerHosts, orders: Stage) -> None:
     old = primary_of(orders)
     hosts.sql(old, "SET sql_log_bin = 0; CREATE DATABASE alone; CREATE TABLE alone.t (id INT PRIMARY KEY)")
-    orders.make_primary(next(row.name for row in orders.status().members if row.name != old))
+    hosts.raftctl("switchover", "--yes")
+    orders.wait_healthy()
     hosts.sql(old, "RESET BINARY LOGS AND GTIDS")
 
     def copies(status):

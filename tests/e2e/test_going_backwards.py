@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from raftctl.mysql.version import ServerVersion
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
@@ -31,6 +33,23 @@ def test_a_replica_that_claims_transactions_is_named_but_not_one_that_purges_its
         assert "rows-missing" not in codes(status, second)
         done = stage.raftctl("member", "rebuild", first, "--yes")
         assert done.returncode == 0, done
+    stage.verify(writer)
+
+
+@pytest.mark.parametrize(("files", "has_time"), [("relay-bin.*", True), ("relay-bin.0*", False)])
+def test_deleted_relay_logs_are_replaced_and_stop_no_failover(stage, files, has_time):
+    primary, replicas = roles(stage)
+    with stage.writing() as writer:
+        for path in [path for name in replicas for path in stage.data_directory(name).glob(files)]:
+            path.unlink()
+        if has_time:
+            indexes = [stage.data_directory(name) / "relay-bin.index" for name in replicas]
+            stage.wait(lambda _: all(index.exists() for index in indexes), "both have a new relay log")
+            stage.wait_healthy()
+        stage.sandbox.kill(primary, Target.HOST)
+        stage.wait_new_primary(primary)
+        assert writer.wait_for(20, 60), stage.story()
+        stage.sandbox.start(primary, Target.HOST)
     stage.verify(writer)
 
 

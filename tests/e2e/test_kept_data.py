@@ -113,8 +113,8 @@ def test_logs_on_other_disks_are_kept_too(distribution):
         kept = kept_directory(stage, old)
 
         names = ("innodb_log_group_home_dir", "innodb_undo_directory")
-        moved = [f"--{name}={kept.path}/.elsewhere{sql(stage, old, f'SELECT @@{name}')[0][0]}" for name in names]
-        assert list(Path(kept.path, ".elsewhere").rglob("bin.0*"))
+        moved = [f"--{name}={kept.path}/raftctl-elsewhere{sql(stage, old, f'SELECT @@{name}')[0][0]}" for name in names]
+        assert list(Path(kept.path, "raftctl-elsewhere").rglob("bin.0*"))
         assert rows_in(stage, kept, *moved) == ((7,),)
 
 

@@ -13,12 +13,13 @@ from functools import partial
 from typing import Final
 
 from raftctl.client.api import split_address
-from raftctl.cluster.facts import MemberReport, MySQLState, PathFailure
+from raftctl.cluster.facts import BROKEN_RELAY_LOG, MemberReport, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import in_own_thread, rest
 from raftctl.errors import MySQLError
+from raftctl.mysql import relay_log
 from raftctl.mysql.accounts import missing_grants, remote_users, replication_user
 from raftctl.mysql.certificates import trusting
 from raftctl.mysql.client import Connection, Endpoint, at_admin_port, connect
@@ -116,7 +117,7 @@ class Rehearsals:
     def _try(self, state: ClusterState, source: str) -> MySQLError | None:
         try:
             if source == self._context.me:
-                self._try_own_accounts(state)
+                self._try_own(state)
             else:
                 with self._log_in(state, source, replication_user(self._context.me)) as conn:
                     if self._follows(state):
@@ -130,15 +131,23 @@ class Rehearsals:
         own = self._report().mysql
         return self._context.me in state.sync_set or (own is not None and own.state in _SETTLED)
 
-    def _try_own_accounts(self, state: ClusterState) -> None:
-        """Try the controller's account, and one of those on which no failover depends. They take turns."""
-        own = dataclasses.replace(self._context.endpoint, program=WATCHER)
-        _try_controller_account(state, own)
+    def _try_own(self, state: ClusterState) -> None:
+        own, seen = dataclasses.replace(self._context.endpoint, program=WATCHER), self._report().observation
+        with _as_controller(state, own) as conn:
+            try:
+                if seen is not None and seen.semi_sync.replica_status:
+                    relay_log.locate(conn).check()
+            except OSError as error:
+                raise MySQLError(f"its relay log is not whole: {error.strerror}", code=BROKEN_RELAY_LOG) from None
+        self._try_next_account(state, own)
+
+    def _try_next_account(self, state: ClusterState, own: Endpoint) -> None:
+        """The accounts on which no failover depends take turns."""
         users = (ADMIN_USER, *local_users(state.engine, self._context.me))
         user = users[self._turn % len(users)]
         try:
             if user == ADMIN_USER and own.admin_port and (port := own.admin_port()):
-                _try_controller_account(state, at_admin_port(own, port))
+                _as_controller(state, at_admin_port(own, port)).close()
             elif user != ADMIN_USER and self._context.me in state.certificates:
                 self._log_in(state, self._context.me, user).close()
         except MySQLError as error:
@@ -147,18 +156,15 @@ class Rehearsals:
         self._turn += 1
 
     def _log_in(self, state: ClusterState, server: str, user: str) -> Connection:
-        """Raises MySQLError, also if the account lacks a privilege."""
         me = state.members[self._context.me]
         host, port = split_address(state.members[server].mysql or "")
         password = self._context.password(user, remote_users({me.name: me.uid})[user])
         endpoint = Endpoint(
             user=user, password=password, host=host, port=port, tls=trusting(state.certificates[server])
         )
-        with contextlib.ExitStack() as on_error:
-            conn = on_error.enter_context(connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS))
-            _require(user, missing_grants(conn, profile_for(state.engine).replication_privileges))
-            on_error.pop_all()
-        return conn
+        return _with_privileges(
+            endpoint, lambda conn: missing_grants(conn, profile_for(state.engine).replication_privileges)
+        )
 
     def _holdings(self, source: str) -> GTIDSet:
         """Before a member follows, it commits the harmless transactions that it lacks (`planner.harmless`)."""
@@ -170,12 +176,18 @@ def local_users(engine: Engine, me: str) -> tuple[str, ...]:
     return FENCER_USER, READER_USER, *((replication_user(me),) if engine is Engine.GROUP else ())
 
 
-def _try_controller_account(state: ClusterState, endpoint: Endpoint) -> None:
+def _as_controller(state: ClusterState, endpoint: Endpoint) -> Connection:
     needed = profile_for(state.engine).admin_privileges  # a failover needs no others
-    with connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-        _require(ADMIN_USER, [name for name in missing_privileges(conn, needed) if name in needed])
+    return _with_privileges(
+        endpoint, lambda conn: [name for name in missing_privileges(conn, needed) if name in needed]
+    )
 
 
-def _require(user: str, missing: list[str]) -> None:
-    if missing:
-        raise AccessDenied(f"the account {user} lacks {', '.join(missing)}", code=_LACKS_PRIVILEGE)
+def _with_privileges(endpoint: Endpoint, missing: Callable[[Connection], list[str]]) -> Connection:
+    """Log in. Raises MySQLError, also if the account lacks a privilege."""
+    with contextlib.ExitStack() as on_error:
+        conn = on_error.enter_context(connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS))
+        if names := missing(conn):
+            raise AccessDenied(f"the account {endpoint.user} lacks {', '.join(names)}", code=_LACKS_PRIVILEGE)
+        on_error.pop_all()
+    return conn

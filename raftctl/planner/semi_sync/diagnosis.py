@@ -92,6 +92,7 @@ def unattached(state: ClusterState, view: ClusterView) -> str:
         return ""
     channel = _channel_from(state, view, shut_out[0], source=state.primary)
     error = f" (MySQL error {channel.receiver_error_code})" if channel and channel.receiver_error_code else ""
+    error += ": max_connections is used up" if channel and channel.finds_no_connection else ""
     return f"mysqld of {state.primary} works, but {', '.join(shut_out)} cannot replicate from it{error}"
 
 
