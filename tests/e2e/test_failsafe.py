@@ -10,6 +10,7 @@ import pytest
 
 from raftctl.client.api import CallError
 from raftctl.client.dial import api_of
+from raftctl.errors import MySQLError
 from raftctl.mysql.client import connect
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage, clients_of
@@ -42,6 +43,12 @@ def outlasts_a_lease(client, *, times: float) -> None:
 def is_read_only(stage: Stage, member: str) -> bool:
     with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as conn:
         return bool(conn.scalar("SELECT @@GLOBAL.super_read_only"))
+
+
+def is_fenced(stage: Stage, member: str) -> bool:
+    with contextlib.suppress(MySQLError):  # fencing may end this session, too
+        return is_read_only(stage, member)
+    return False
 
 
 def is_primary_for_haproxy(stage: Stage, member: str) -> bool:
@@ -91,7 +98,7 @@ def test_an_idle_primary_goes_on_until_it_is_cut_off(stage: Stage, by: str) -> N
     wait_until(lambda: log.read_text().count("failsafe: ") > told, what="the lease is over", timeout=30)
     assert not is_read_only(stage, primary)
     stage.sandbox.partition([[primary], others], one_way=False)
-    wait_until(lambda: is_read_only(stage, primary), what="it is fenced", timeout=30)
+    wait_until(lambda: is_fenced(stage, primary), what="it is fenced", timeout=30)
     stage.sandbox.heal()
     for name in dead:
         stage.sandbox.start(name, Target.CONTROLLER)
