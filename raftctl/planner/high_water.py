@@ -6,16 +6,19 @@ cause. The leader remembers what the primary has committed, and promotes nobody 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from functools import reduce
+from itertools import takewhile
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.accepted_loss import FLAG
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, Phase
 from raftctl.planner import actions as do
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
@@ -27,6 +30,22 @@ _SHOWN_MAX: Final = 200  # characters of a GTID set in a message
 _CHANGE_THE_RELAY_LOG: Final = (do.PointTo, do.ForgetSource, do.ClearDelay, do.DiscardRelayLog, do.Rebuild)
 
 
+def has_promoted_since(state: ClusterState, then: tuple[int, int]) -> bool:
+    """Whether a promotion after this incarnation and epoch has decided anew what the primary must have.
+
+    A cancelled switchover and an election in a MySQL group begin an epoch, too, but decide nothing about data."""
+    incarnation, epoch = then
+    if state.incarnation != incarnation:
+        return state.incarnation > incarnation
+    since = [entry.kind for entry in takewhile(lambda entry: entry.epoch > epoch, reversed(state.history))]
+    return Event.PROMOTE in since or len(since) == HISTORY_LIMIT
+
+
+def _primary_epoch(state: ClusterState) -> tuple[int, int]:
+    """Return the latest incarnation and epoch that can have had a primary."""
+    return state.incarnation, state.epoch if state.primary else state.epoch - 1
+
+
 # --- a member -----------------------------------------------------------------------------------------
 
 
@@ -34,7 +53,7 @@ class Held(msgspec.Struct, frozen=True):
     """What a mysqld has held. The controller stores it, and an older copy is still true.
 
     `received`: not executed yet, and perhaps acknowledged. `lost`, `forgot`: as in the member's report.
-    `promoted`: the incarnation and epoch in which the member last became the primary."""
+    `promoted`: the promotions up to this incarnation and epoch are past, also if the log is replayed."""
 
     executed: GTIDSet = GTIDSet()
     received: GTIDSet = GTIDSet()
@@ -55,8 +74,8 @@ class HighWater:
         """Take an observation. Return how mysqld has gone backwards since the last one, "" if it has not."""
         if state.phase is Phase.UNINITIALIZED:
             return ""
-        if state.primary == me and (state.incarnation, state.epoch) > self.held.promoted:
-            self.held = Held(promoted=(state.incarnation, state.epoch))  # now the required GTIDs say what it must have
+        if state.primary == me and has_promoted_since(state, self.held.promoted):
+            self.held = Held()  # now the required GTIDs say what it must have
         held, executed = self.held, seen.gtid_executed
         lost = held.executed - executed
         dropped = held.received - executed - seen.gtid_received
@@ -64,7 +83,8 @@ class HighWater:
         self._last, self._has_started = (session, seen, now), False
         received = seen.gtid_received if seen.semi_sync.replica_enabled else held.received - dropped
         forgot = held.forgot or bool(lost or dropped) or is_broken
-        self.held = Held(executed, received - executed, held.lost | lost, forgot, held.promoted)
+        promoted = max(held.promoted, _primary_epoch(state))
+        self.held = Held(executed, received - executed, held.lost | lost, forgot, promoted)
         if seen.group is not None and seen.group.state is GroupState.ONLINE and seen.group.has_majority and forgot:
             self.caught_up()
         if lost or dropped:
@@ -132,10 +152,11 @@ def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
     seen = view.members.get(state.primary or state.previous_primary)
     if seen is None:
         return GTIDSet()
-    its_epoch = (state.incarnation, state.epoch if state.primary else state.epoch - 1)
-    # One change of primary can take several epochs. Then the record counts if no later primary is known.
+    its_epoch = _primary_epoch(state)
+    # Epochs can pass without a new primary. Then the record counts if no later primary is known.
     is_last = seen.committed_in >= max((state.incarnation, 0), *(other.committed_in for other in view.members.values()))
-    heard = seen.committed if seen.committed_in == its_epoch or (is_last and not state.primary) else GTIDSet()
+    counts = seen.committed_in == its_epoch or (is_last and not has_promoted_since(state, seen.committed_in))
+    heard = seen.committed if counts else GTIDSet()
     # A promotion ends the member's own doubts, so only a report from after it counts.
     is_current = seen.report.version == state.version if state.primary else seen.report.epoch >= its_epoch[1]
     told = seen.report.lost | seen.report.unreplicated if is_current else GTIDSet()
@@ -145,14 +166,21 @@ def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
 def missing_text(state: ClusterState, view: ClusterView, reports: Collection[MemberReport]) -> str:
     """Name what the primary has committed, and these members together lack. "" if there is nothing."""
     missing = GTIDSet() if state.is_async else committed(state, view)
+    writer = state.primary or state.previous_primary
+    if state.engine is Engine.GROUP:  # any member may have been the primary, without an entry in the log
+        writer, missing = "the group", reduce(GTIDSet.__or__, map(_lost_of_the_group, reports), missing)
     for report in reports:
         missing = missing - report.on_disk - report.harmless
     if not missing:
         return ""
-    primary, names = state.primary or state.previous_primary, " or ".join(report.member for report in reports)
-    return (
-        f"{primary} has committed {missing.count()} transactions that are not on {names}: {str(missing)[:_SHOWN_MAX]}"
-    )
+    names = " or ".join(report.member for report in reports)
+    return f"{writer} has committed {missing.count()} transactions that are not on {names}: {str(missing)[:_SHOWN_MAX]}"
+
+
+def _lost_of_the_group(report: MemberReport) -> GTIDSet:
+    """A group commits under its own name. What has the member's UUID was errant."""
+    seen = report.observation
+    return report.lost - report.lost.restrict(seen.server_uuid) if seen else report.lost
 
 
 def would_lose(state: ClusterState, view: ClusterView, reports: Collection[MemberReport]) -> Refusal | None:

@@ -13,6 +13,7 @@ import msgspec
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.high_water import has_promoted_since
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
 
 RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
@@ -88,7 +89,7 @@ class ReportBook:
         if is_open and (has_moved or seen.uptime_seconds >= RECOVERED_SECONDS):
             epoch = (state.incarnation, state.epoch)
             most, its_epoch = self._committed.get(report.member, (GTIDSet(), epoch))
-            if its_epoch != epoch or most <= seen.gtid_executed:
+            if most <= seen.gtid_executed or has_promoted_since(state, its_epoch):
                 self._committed[report.member] = seen.gtid_executed, epoch
 
     def _note_executed(self, report: MemberReport, now: float) -> None:

@@ -52,14 +52,18 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
     if not state.settings.failover_automatic:
         return Refusal(Reason.AUTOMATIC_OFF, f"{diagnosis.why}; failover.automatic is false: run `raftctl failover`")
     held = infeasible(state, view) or _held_back(state, view, diagnosis)
-    if held and held.reason is Reason.PRIMARY_ALONE and diagnosis.cause is Cause.WRITES_LOST:
-        accept = (
-            f". To go on without them, run `{FLAG}`"
-            if state.required_gtids <= _executed(view.up(state, state.primary))
-            else ""
-        )
-        return Refusal(Reason.NO_TARGET, f"{diagnosis.why}{accept or choose_data(state)}", state.primary)
+    if held and held.reason is not Reason.WOULD_LOSE_WRITES and diagnosis.cause is Cause.WRITES_LOST:
+        return _with_way_out(state, view, diagnosis, held)
     return held or BeginFailover(based_on=state.version, cause=diagnosis.cause, why=diagnosis.why)
+
+
+def _with_way_out(state: ClusterState, view: ClusterView, diagnosis: Diagnosis, held: Refusal) -> Refusal:
+    """A primary that has lost writes never opens by itself. So say what a person can do if no failover follows."""
+    has_required = state.required_gtids <= _executed(view.up(state, state.primary))
+    way_out = f". To go on without them, run `{FLAG}`" if has_required else choose_data(state)
+    if held.reason is Reason.PRIMARY_ALONE:
+        return Refusal(Reason.NO_TARGET, f"{diagnosis.why}{way_out}", state.primary)
+    return msgspec.structs.replace(held, text=f"{held.text}; {diagnosis.why}{way_out}")
 
 
 def _crash_loop(state: ClusterState, view: ClusterView) -> Diagnosis | None:
