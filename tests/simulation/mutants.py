@@ -310,7 +310,9 @@ MUTANTS = [
     ),
 ]
 RULES = "tests/unit/planner/test_four_rules.py"
-HIGH_WATER, REHEARSAL = "planner/high_water.py", "planner/rehearsal.py"
+MARKS, STUCK = "tests/unit/planner/test_high_water.py", "tests/unit/planner/test_promotion.py"
+HIGH_WATER, REHEARSAL, REPORTS = "planner/high_water.py", "planner/rehearsal.py", "planner/reports.py"
+DIAGNOSIS, PROMOTION = "planner/semi_sync/diagnosis.py", "planner/semi_sync/promotion.py"
 MUTANTS += [
     Mutant(
         "R15: erase the only copy", "mysql/erasing.py", "and not accepted:", "and False:", "tests/unit/test_erasing.py"
@@ -321,8 +323,39 @@ MUTANTS += [
     Mutant("R16: trust a member again at the next look", HIGH_WATER, "forgot = held.forgot or ", "forgot = ", RULES),
     Mutant("R16: forget what the primary has committed", HIGH_WATER, "(heard | told)", "told", RULES),
     Mutant("R16: ignore what only the primary has", HIGH_WATER, " | seen.report.unreplicated if", " if", RULES),
+    Mutant("R16: take every epoch for a promotion", HIGH_WATER, "Event.PROMOTE in since or", "bool(since) or", MARKS),
+    Mutant("R16: keep the mark after a promotion", HIGH_WATER, "Event.PROMOTE in since or ", "", MARKS),
+    Mutant("R16: keep the mark after force-members", HIGH_WATER, "state.incarnation > incarnation", "False", MARKS),
+    Mutant(
+        "R16: take a replayed promotion for a new one",
+        HIGH_WATER,
+        "max(held.promoted, _primary_epoch(state))",
+        "_primary_epoch(state)",
+        MARKS,
+    ),
+    Mutant("R16: let the leader's record shrink", REPORTS, "has_promoted_since(state, its_epoch)", "True", MARKS),
     Mutant("R17: promote a member that nobody can follow", REHEARSAL, " if m not in failed]", "]", RULES),
     Mutant("R17: repair an account that is locked on purpose", REHEARSAL, " and m not in state.locked", "", RULES),
+    Mutant("R18: overlook a stall", DIAGNOSIS, "stall.seconds >= STALL_SECONDS", "False", RULES),
+    Mutant("R18: fail over for a short stall", DIAGNOSIS, "stall.seconds >= STALL_SECONDS", "True", RULES),
+    Mutant("R18: fail over for a person's lock", DIAGNOSIS, " and not stall.is_on_purpose", "", RULES),
+    Mutant("R18: wait for an idle applier", PROMOTION, "closed >= APPLY_SECONDS", "False", STUCK),
+    Mutant("R18: give an applier no time", PROMOTION, "closed >= APPLY_SECONDS", "True", STUCK),
+    Mutant("R18: take a long transaction for no progress", PROMOTION, " and not works", "", STUCK),
+    Mutant("R18: take a stalled transaction for work", PROMOTION, " and report.stall is None", "", STUCK),
+    Mutant("R18: overlook applied transactions", REPORTS, " and not has_moved", "", STUCK),
+    Mutant("R18: wait for a primary that fails to open", PROMOTION, "report.mysql.keeps_failing", "False", STUCK),
+    Mutant("R18: take turns without a cooldown", PROMOTION, " and not rests", "", STUCK),
+    Mutant("R18: never give way to the old primary", PROMOTION, "member == state.previous_primary", "False", STUCK),
+    Mutant(
+        "R18: give way to a member that lacks writes",
+        PROMOTION,
+        "state.required_gtids <= seen.gtid_executed and ",
+        "",
+        STUCK,
+    ),
+    Mutant("R18: give way to a member that has gone backwards", PROMOTION, " or report.lost", "", STUCK),
+    Mutant("R18: give way to a member that has diverged", PROMOTION, " and not has_diverged", "", STUCK),
 ]
 POWER_CUT = (
     "tests/integration/raft/test_raft_power_cut.py"  # only as root; no other test notices a log that is not synced

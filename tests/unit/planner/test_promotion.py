@@ -1,0 +1,103 @@
+"""Rule R18: a new primary that cannot get ready gives way to a member that loses nothing."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cluster import commands as c
+from raftctl.cluster.facts import MySQLState, Stall
+from raftctl.cluster.state import Phase
+from raftctl.planner.reports import ReportBook
+from raftctl.planner.semi_sync.leader import decide
+from raftctl.planner.semi_sync.promotion import APPLY_SECONDS, FAILING_SECONDS, reconsider_target
+from tests.support.planner_builders import a_channel, a_replica, a_report, a_source, a_state, a_view, applied, gtids
+
+# db2 is promoted. db3 lags, so only db1, the old primary, could take over.
+PROMOTING = a_state(
+    phase=Phase.PROMOTING,
+    epoch=2,
+    primary="db2",
+    previous_primary="db1",
+    sync_set=("db2", "db3"),
+    locked=("db1",),
+    required_gtids=gtids("A:1-100"),
+)
+READY = a_replica(channel=None, semi_sync=a_source(acks=0).semi_sync)
+BEHIND = a_replica(executed="A:1-90", received="A:1-100")
+AT_WORK = replace(BEHIND, gtid_owned=gtids("A:91"))
+
+
+def view_of(state=PROMOTING, *, db1=READY, db2=BEHIND, db3=BEHIND, closed=60.0, lost="", **facts):
+    """`lost`: by db1. `closed`, `facts`: about db2."""
+    old, new, other = (
+        a_report(name, state=state, seen=seen, mysql=MySQLState.JOINING, fenced=not state.primary)
+        for name, seen in (("db1", db1), ("db2", db2), ("db3", db3))
+    )
+    view = a_view(
+        state, reports=[replace(old, lost=gtids(lost)), replace(new, mysql=replace(new.mysql, **facts)), other]
+    )
+    return replace(view, members=view.members | {"db2": replace(view.members["db2"], closed_seconds=closed)})
+
+
+def gives_way(state=PROMOTING, **facts):
+    return reconsider_target(state, view_of(state, **facts)) is not None
+
+
+@pytest.mark.parametrize(
+    ("facts", "successor", "kept"),
+    [({"db3": READY}, "db3", "A:1-100"), ({"db1": replace(READY, gtid_executed=gtids("A:1-102"))}, "db1", "A:1-102")],
+    ids=["to a replica", "to the old primary"],
+)
+def test_a_stuck_promotion_gives_way_and_loses_nothing(facts, successor, kept):
+    state = PROMOTING
+    for _ in range(5):
+        if state.primary in ("db2", ""):
+            state = applied(state, decide(state, view_of(state, **facts)).command)
+    assert (state.primary, state.required_gtids) == (successor, gtids(kept))
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_stuck"),
+    [
+        pytest.param({"closed": APPLY_SECONDS}, True, id="an idle applier"),
+        pytest.param({"closed": APPLY_SECONDS - 1}, False, id="a short pause"),
+        pytest.param({"db2": AT_WORK, "closed": 3600.0}, False, id="a long transaction"),
+        pytest.param({"db2": AT_WORK, "stall": Stall("innodb", 9, "")}, True, id="a stalled transaction"),
+        pytest.param({"db2": replace(AT_WORK, channel=a_channel(applier_running=False))}, True, id="a stopped applier"),
+        pytest.param({"db2": READY, "keeps_failing": True}, True, id="it fails to open"),
+        pytest.param({"db2": READY, "keeps_failing": True, "closed": FAILING_SECONDS - 1}, False, id="not for long"),
+        pytest.param({"db2": READY}, False, id="it waits for replicas"),
+    ],
+)
+def test_a_promotion_is_stuck_only_without_progress(facts, is_stuck):
+    assert gives_way(**facts) == is_stuck
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        {"db1": a_replica(executed="A:1-99")},
+        {"lost": "A:101"},
+        {"db1": a_replica(executed="A:1-102"), "db2": a_replica(executed="A:1-90,B:1", received="A:1-100")},
+    ],
+    ids=["it lacks a write", "it has gone backwards", "each has what the other lacks"],
+)
+def test_the_old_primary_does_not_return_if_that_could_lose_a_write(facts):
+    assert not gives_way(**facts)
+
+
+def test_members_that_all_fail_to_open_do_not_take_turns_faster_than_the_cooldown():
+    state = replace(PROMOTING, failover_cause=c.Cause.PROMOTION_STUCK.value)
+    view = view_of(state, db2=READY, db3=READY, keeps_failing=True)
+    assert reconsider_target(state, view).target == "db3"
+    assert reconsider_target(state, replace(view, failover_seconds=1.0)) is None
+
+
+@pytest.mark.parametrize(("applied_each_second", "closed"), [(0, 8.0), (1, 0.0)])
+def test_each_applied_transaction_renews_the_deadline(applied_each_second, closed):
+    book = ReportBook(0.0)
+    for now in range(10):
+        seen = replace(BEHIND, gtid_executed=gtids(f"A:1-{80 + applied_each_second * now}"))
+        book.add(a_report("db2", state=PROMOTING, seen=seen, mysql=MySQLState.JOINING), PROMOTING, now)
+    assert book.view(now=9, version_since=0, failover_since=0, hung_up={}).members["db2"].closed_seconds == closed
