@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner import actions as do
 from raftctl.planner.actions import Action
 from raftctl.planner.memory import Circumstances, ProbeResult
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.view import ClusterView, Seen
-from tests.simulation.cluster_model_mark import Mark
+from tests.simulation.cluster_model_mark import HeldFile, Mark
 
 if TYPE_CHECKING:
     from tests.simulation.cluster_model_mysqld import Mysqld
@@ -51,6 +51,7 @@ class Controller:
         self._rng = rng
         self.mysqld: Mysqld = world.mysqlds[name]
         self.mark = Mark(self.mysqld, world.rules)
+        self.held_file = HeldFile()
         self.knows_login = True  # on disk: that replication has the current password
         self.seq = 0
         self.alive = False
@@ -70,7 +71,7 @@ class Controller:
         self.confirmed = False
         self.lease_until = 0.0
         rules = self._world.rules
-        self.memory = rules.memory(self.name, self._world.now)
+        self.memory = rules.memory(self.name, self._world.now, self.held_file.load(self._world.now))
         self.task: Task | None = None
         self.book = ReportBook(self._world.now)
         self.heard: dict[str, int] = {}  # the newest report's number, because the simulated network reorders reports
@@ -118,6 +119,9 @@ class Controller:
                 self.mark.caught_up()
             case do.PointTo():
                 self.knows_login = True
+            case do.Rebuild() if self.name in self._world.cloning:  # a real CLONE outlasts a look and a save
+                self.memory.high_water.replaced()
+                self.held_file = HeldFile(self.memory.high_water.held)
 
     # --- the log --------------------------------------------------------------------------------------
 
@@ -139,6 +143,7 @@ class Controller:
         """Take the next action of the running plan; without one, observe, report and plan."""
         now = self._world.now
         self.book.attend(now, gap_max=GAP_SECONDS)
+        self.held_file.keep_saved(self.memory.high_water.held, now)
         if self.task is not None and self.task.actions:
             self._act(self.task)
             return
@@ -149,6 +154,8 @@ class Controller:
             self._world.stray = [s for s in self._world.stray if s[0] != self.name]
         probe = ProbeResult(self.mysqld.starts, self._world.observe(self.mysqld))
         plan = self.memory.observed(self.state, probe, self.circumstances(), now)
+        if self.state.phase is not Phase.UNINITIALIZED:
+            self.held_file.looked_at(self.mysqld)
         actions = list(plan.actions)
         self._world.outsiders.looked(self, actions)
         if self.mysqld.writable and self.state.primary == self.name and now >= self.lease_until:

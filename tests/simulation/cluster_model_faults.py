@@ -43,6 +43,8 @@ class Config:
     apply_rate: float = 1.0  # a loss of power takes only what is not applied yet
     power_cut_rate: float = 0.0  # more power cuts, while the primary or S changes or a member has forgotten
     tear_probability: float = 0.0  # that a power cut tears the relay log
+    setback_rate: float = 0.0  # resets and restores that take transactions from a member (rule R16)
+    has_operator: bool = False  # a person accepts a loss if the cluster asks for that after the faults have ended
 
     @classmethod
     def drawn(cls, rng: random.Random, power_rng: random.Random) -> Config:
@@ -70,6 +72,14 @@ class Config:
 
 # A `focus` for runs that are about something else than power cuts.
 STEADY_POWER = {"setting_rate": 0.0, "apply_rate": 1.0, "power_cut_rate": 0.0, "tear_probability": 0.0}
+# A `focus` for rule R16, with enough writes to lose. Nothing tears: the model's person cannot repair the last copy.
+SETBACKS = {
+    "setback_rate": 0.06,
+    "has_operator": True,
+    "statement_rate": 0.5,
+    "fault_rate": 0.05,
+    "tear_probability": 0.0,
+}
 
 
 class Faults:
@@ -93,6 +103,8 @@ class Faults:
             world.acknowledge_from("disk" if world.state.settings.acknowledge_from == "memory" else "memory")
         if world.power_rng.random() < world.config.power_cut_rate and self._is_delicate():
             world.power_rng.choice((self.kill_host, self.kill_host, self.reboot_host, self.kill_everything))()
+        if name := world.setbacks.draw():
+            self._later(lambda: self._restart(name))
 
     def _is_delicate(self) -> bool:
         """Whether the primary or S is changing, or a member that has forgotten is receiving again."""

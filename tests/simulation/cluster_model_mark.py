@@ -1,10 +1,12 @@
-"""The mark that says: mysqld may have acknowledged writes that are not on disk (rule R13).
-
-It stands for `controller/mysqld/unsynced.py`, without the sync once a second: safety must not depend on that."""
+"""What a controller keeps on its host's disk, so that it outlives the process (rules R13, R16)."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.controller.mysqld.held_file import SAVE_SECONDS
+from raftctl.planner.high_water import Held
 
 if TYPE_CHECKING:
     from tests.simulation.cluster_model_mysqld import Mysqld, Transaction
@@ -12,7 +14,9 @@ if TYPE_CHECKING:
 
 
 class Mark:
-    """It is on the disk of `mysqld`'s host, so it outlives the controller."""
+    """It says: mysqld may have acknowledged writes that are not on disk.
+
+    It stands for `controller/mysqld/unsynced.py`, without the sync once a second: safety must not depend on that."""
 
     def __init__(self, mysqld: Mysqld, rules: Rules) -> None:
         self._mysqld = mysqld
@@ -44,3 +48,25 @@ class Mark:
     def answers_for(self, transaction: Transaction) -> bool:
         """Whether no failover can rely on this member and miss the transaction, even after a loss of power."""
         return self.forgot or self._mysqld.has(transaction, in_memory=self.exists)
+
+
+class HeldFile:
+    """It stands for `controller/mysqld/held_file.py`.
+
+    `witnessed`: what mysqld had at the last look before the last save. It does not depend on the code under test."""
+
+    def __init__(self, held: Held | None = None) -> None:
+        self._held = held or Held()
+        self._saved_at = 0.0
+        self._seen = self.witnessed = GTIDSet()
+
+    def load(self, now: float) -> Held:
+        self._saved_at, self._seen = now, self.witnessed
+        return self._held
+
+    def looked_at(self, mysqld: Mysqld) -> None:
+        self._seen = mysqld.executed_set | mysqld.received_set if mysqld.acknowledging else mysqld.executed_set
+
+    def keep_saved(self, held: Held, now: float) -> None:
+        if now - self._saved_at >= SAVE_SECONDS:
+            self._held, self._saved_at, self.witnessed = held, now, self._seen

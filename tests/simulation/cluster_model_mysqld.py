@@ -161,6 +161,27 @@ class Mysqld:
             self.executed_set -= transaction.gtids
         del self.binlog[-count:]
 
+    def restore(self, count: int) -> None:
+        """Replace the data by a backup that lacks the last `count` transactions and has no relay log."""
+        self.kill()
+        self.lose_writes(count)
+        self.discard_relay_log()
+
+    def reset_gtids(self) -> None:
+        """RESET BINARY LOGS AND GTIDS. Rows without a GTID count as lost."""
+        assert not self.waiting
+        self.binlog, self.executed, self.executed_set, self.purged = [], {}, GTIDSet(), GTIDSet()
+
+    def load_dump(self, transaction: Transaction) -> None:
+        """Add rows with `sql_log_bin = 0`, and their GTID to gtid_purged."""
+        self._execute(transaction)
+        self.purged |= transaction.gtids
+
+    @property
+    def transactions(self) -> set[Transaction]:
+        executed = (Transaction(*gtid, content) for gtid, content in self.executed.items())
+        return {*executed, *self.relay, *(commit.transaction for commit in self.waiting)}
+
     @property
     def answers(self) -> bool:
         return self.alive and not self.frozen

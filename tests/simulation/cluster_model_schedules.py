@@ -10,6 +10,8 @@ from raftctl.cluster.state import Phase
 from tests.simulation import cluster_model_mutations as m
 from tests.simulation import cluster_model_power_mutations as r13
 from tests.simulation import cluster_model_power_schedules as power
+from tests.simulation import cluster_model_setback_mutations as r16
+from tests.simulation import cluster_model_setback_schedules as setback
 from tests.simulation.cluster_model_faults import STEADY_POWER, only
 from tests.simulation.cluster_model_waiting import steady, ticks, until
 from tests.simulation.cluster_model_world import Rules, Script, World
@@ -374,4 +376,23 @@ MUTATIONS = (
     _mutation(r13.DiscardsInSyncSet, "ack-set", script=power.applier_reaches_the_tear, **DISK),
     _mutation(r13.SwitchoverUnsynced, "liveness", script=power.blackout_after_a_switchover, **MEMORY),
     _mutation(r13.FencedUnsynced, "liveness", script=power.blackout_after_a_failover, **MEMORY),
+    _mutation(r16.OverlooksShorterRelayLog, "lost-write", script=setback.relay_log_is_reset, **MEMORY),
+    _mutation(r16.StoresNothing, "lost-write", script=setback.relay_log_is_reset, **MEMORY),
+    _mutation(r16.OverlooksReset, "lost-write", script=setback.relay_log_is_reset_between_two_looks, **MEMORY),
+    _mutation(r16.OverlooksOlderData, "lost-write", script=setback.replica_is_restored, **MEMORY),
+    _mutation(r16.ForgetsCommits, "lost-write", script=setback.relay_log_is_reset_without_a_controller, **MEMORY),
+    _mutation(r16.OverlooksUnreplicated, "lost-write", script=setback.primary_dies_with_a_dump, **MEMORY),
+    _mutation(r16.OpensWithLess, "lost-write", script=setback.primary_is_restored, **MEMORY),
+    _mutation(r16.ProvesWithLess, "lost-write", script=setback.primary_is_restored_in_a_failover, **MEMORY),
+    _mutation(
+        r16.EveryEpochPromotes, "lost-write", script=setback.primary_is_restored_as_a_switchover_is_cancelled, **MEMORY
+    ),
+    _mutation(
+        r16.NoEpochPromotes,
+        "liveness",
+        script=setback.lone_primary_is_restored,
+        **MEMORY,
+        available=True,
+        has_operator=True,
+    ),
 )

@@ -26,6 +26,7 @@ from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.planner import actions as do
 from raftctl.planner import semi_sync
 from raftctl.planner.actions import Action
+from raftctl.planner.high_water import Held
 from raftctl.planner.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
@@ -38,6 +39,7 @@ from tests.simulation.cluster_model_faults import Config, Faults
 from tests.simulation.cluster_model_haste import Haste
 from tests.simulation.cluster_model_mysqld import Dump, Mysqld, Transaction, Violation
 from tests.simulation.cluster_model_outsiders import Outsiders
+from tests.simulation.cluster_model_setbacks import Operator, Setbacks
 
 TICK = 0.25  # seconds of virtual time
 HEAL_TICKS_MAX = 600
@@ -79,8 +81,8 @@ class Rules:
     describe = staticmethod(semi_sync.describe)
     proven_acks = staticmethod(semi_sync.proven_acks)
 
-    def memory(self, me: str, now: float) -> Memory:
-        return Memory(me, now, rules=lambda _: self)
+    def memory(self, me: str, now: float, held: Held) -> Memory:
+        return Memory(me, now, held=held, rules=lambda _: self)
 
 
 class World:
@@ -119,6 +121,8 @@ class World:
         self._promised: dict[str, int] = {}
         self._haste = Haste(self)
         self.outsiders = Outsiders(self, seed)
+        self.setbacks = Setbacks(self, seed)
+        self.operator = Operator(self)
         self.actions_seen: set[str] = set()
         self.writes = True
         self.healing = False
@@ -167,6 +171,7 @@ class World:
                 + f" S={','.join(state.sync_set)} locked={','.join(state.locked)}"
             )
         )
+        self.operator.note(before, state)
         self.check_acknowledged_held()
 
     def read_index(self, member: str) -> int | None:
@@ -346,6 +351,8 @@ class World:
                 mysqld.fence()
             case do.Rebuild(donor) if self.mysqlds[donor].relay:
                 pass  # a CLONE copies no relay log, so the donor must apply it first
+            case do.Rebuild(donor) if self._has_lost_required(self.mysqlds[donor]):
+                pass  # the rebuilder refuses such a donor
             case do.Rebuild(donor):
                 mysqld.wipe(renew_uuid=self.rules.rebuild_renews_uuid)
                 self.cloning[mysqld.name] = (self.now + self.rng.choice((0.5, 3.0)), donor)
@@ -356,11 +363,16 @@ class World:
             case _:
                 raise AssertionError(action)
 
+    def _has_lost_required(self, mysqld: Mysqld) -> bool:
+        lacking = self.state.required_gtids - mysqld.executed_set
+        return any(lacking.has(*t.gtid) for t in self.setbacks.taken)
+
     def cut_power(self, name: str, *, keep: int = 0, tears: bool = False) -> None:
         """End the host's mysqld and controller, as in `Mysqld.lose_power`."""
         self.trace(lambda: f"FAULT {name} loses power and {len(self.mysqlds[name].unsynced[keep:])} transactions")
         self.mysqlds[name].lose_power(keep, tears=tears)
         self.controllers[name].kill()
+        self.setbacks.write_off_extinct()
 
     def boot(self, name: str) -> None:
         self.controllers[name].start()
@@ -473,6 +485,11 @@ class World:
         if self.config.acks and outdated and not self.state.required_gtids.has(*transaction.gtid):
             raise Violation("old-primary", f"{mysqld.name} acknowledged {transaction} after a newer primary opened")
 
+    def write_off(self, is_lost: Callable[[Transaction], bool]) -> None:
+        """Stop expecting these acknowledged writes."""
+        self.acknowledged = [t for t in self.acknowledged if not is_lost(t)]
+        self._not_yet_required = [t for t in self._not_yet_required if not is_lost(t)]
+
     def _writable(self, mysqld: Mysqld, epoch: int) -> None:
         """Check a server that becomes writable as primary of `epoch`."""
         self._opened[mysqld.name] = epoch
@@ -501,7 +518,8 @@ class World:
         """Check rules R6 and R13.
 
         Acknowledged writes must be in the required GTIDs, or on at least k members of S besides the primary. A member
-        that has forgotten counts, because no failover relies on it. Memory counts only where a mark is on disk."""
+        that has forgotten counts, because no failover relies on it. Memory counts only where a mark is on disk.
+        No number of copies is promised for a write that somebody has taken from a member (rule R16)."""
         state = self.state
         if not self.config.acks:
             return
@@ -510,7 +528,7 @@ class World:
         marks = [self.controllers[m].mark for m in replicas]
         for transaction in self._not_yet_required:
             holders = sum(1 for mark in marks if mark.answers_for(transaction))
-            if holders < state.required_acks:
+            if holders < state.required_acks and transaction not in self.setbacks.taken:
                 raise Violation("ack-set", f"{transaction} is on {holders} of {replicas}")
 
     # --- a run ----------------------------------------------------------------------------------------
@@ -531,6 +549,8 @@ class World:
         for _ in range(HEAL_TICKS_MAX):
             self.tick()
             faults.keep_alive()
+            if self.config.has_operator:
+                self.operator.work()
             if self.writes and self.now > writing_until:
                 self.writes = False
                 faults.break_connections()  # no later write replaces the acknowledgements that are lost here
@@ -577,6 +597,8 @@ class World:
             mysqld, mark = self.mysqlds[name], self.controllers[name].mark
             if mark.forgot or mysqld.tear is not None:
                 return f"{name} has not recovered from its loss of power"
+            if self.controllers[name].memory.high_water.held.forgot:
+                return f"{name} has not recovered from going backwards"
             wanted = mysqld.acknowledging and state.settings.acknowledge_from == "memory"
             if not mark.exists == mysqld.from_memory == wanted:
                 return f"{name}: marked={mark.exists}, from_memory={mysqld.from_memory}, wanted={wanted}"

@@ -18,20 +18,25 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from raftctl.cluster import commands as c
+from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, RaftFacts
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner import actions as do
 from raftctl.planner import group
 from raftctl.planner.forced import ForcePlan, SurvivorProbe, judge_force
 from raftctl.planner.group import leader, local, membership_rules
+from raftctl.planner.high_water import Held, HighWater
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.proofs import Proofs
-from raftctl.planner.refusal import Refusal
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.requests import plan_request
 from raftctl.planner.view import ClusterView, Seen
 from tests.simulation.cluster_model_mysqld import Violation
 from tests.simulation.exhaustive_model import NAMES, UUIDS, gtids, mask_of
@@ -58,7 +63,8 @@ class Server(NamedTuple):
     CLONE replaced its data. `proofs`, `knows`: what its controller has proven, and the newest state that it has, as
     numbers in `Log`. `killed`: its controller has killed it in the epoch of that state. `held`: its controller has made
     it read-only as a primary. `forged`: transactions from a second group, under GTIDs that the real one uses too.
-    `appointed`: its group makes it the primary as soon as all members answer."""
+    `appointed`: its group makes it the primary as soon as all members answer. `mark`: the most that its controller
+    has seen it hold, in runs with restores (rule R16)."""
 
     disk: int = 1
     memory: int = 0
@@ -76,6 +82,7 @@ class Server(NamedTuple):
     held: bool = False
     forged: int = 0
     appointed: bool = False
+    mark: Held = Held()
 
     @property
     def holds(self) -> int:
@@ -91,6 +98,7 @@ class Model(NamedTuple):
     `stops`: how many may still happen. A wish is a person's request to change a member. A stray is a transaction that
     somebody writes to a server outside of any group. `forces`: `raftctl force-members`. `stops`: STOP
     GROUP_REPLICATION. `strict`: the policy `strict` is in force.
+    `restores`: how many servers may still return on older data.
 
     A stray may also be written in a second group, which has ended again."""
 
@@ -110,6 +118,7 @@ class Model(NamedTuple):
     forces: int = 0
     stops: int = 0
     strict: int = 0
+    restores: int = 0
 
     def with_server(self, me: int, **changes: object) -> Model:
         servers = list(self.servers)
@@ -140,9 +149,10 @@ class GroupRules:
 class Log:
     """Gives numbers to cluster states, reports and proofs, and remembers the decisions.
 
-    Versions and history of a state do not count."""
+    Versions and history of a state do not count. `has_marks`: rule R16 is modelled, with the entries that it reads."""
 
     rules: GroupRules
+    has_marks: bool = False
     states: list[ClusterState] = dataclasses.field(default_factory=list)
     reports: list[MemberReport] = dataclasses.field(default_factory=list)
     proofs: list[Proofs] = dataclasses.field(default_factory=list)
@@ -155,7 +165,8 @@ class Log:
         self.rules, self._plans, self._decided = rules, {}, {}
 
     def number_of(self, state: ClusterState) -> int:
-        state = replace(state, version=1, history=())
+        read = (Event.PROMOTE, Event.LOSS_ACCEPTED) if self.has_marks else ()
+        state = replace(state, version=1, history=tuple(entry for entry in state.history if entry.kind in read))
         return self._number(self.states, state, to_json(state))
 
     def proofs_number(self, proofs: Proofs) -> int:
@@ -190,6 +201,8 @@ class Log:
                 fenced_epoch=promised,
                 holds=seen.holds if promised else gtids(0),
                 killed=own.killed,
+                forgot=own.mark.forgot,
+                lost=own.mark.lost,
                 mysql=MySQLFacts(local.describe(state, NAMES[me], seen), seen, errant=plan.errant),
             )
             actions = tuple(action for action in plan.actions if not isinstance(action, ABOUT_CLIENTS))
@@ -414,12 +427,21 @@ def controlled(model: Model, log: Log, me: int) -> Model:
         own, (before, after) = model.servers[me], (log.states[n] for n in (model.servers[me].knows, model.state))
         same = (before.branch, before.epoch) == (after.branch, after.epoch)
         model = model.with_server(me, knows=model.state, killed=own.killed and same)
+    if log.has_marks:
+        model = _marked(model, log, me)
     report, actions = log.plan(model, me)
     if takes_part:
         heard = list(model.heard)
         heard[me] = (report, model.state)
         model = model._replace(heard=tuple(heard))
     return acted(model, log, me, actions[0]) if actions else model
+
+
+def _marked(model: Model, log: Log, me: int) -> Model:
+    own = model.servers[me]
+    water = HighWater(own.mark)
+    water.note(log.states[own.knows], NAMES[me], 0, replace(observe(model, me), gtid_executed=gtids(own.disk)), 0.0)
+    return model.with_server(me, mark=water.held)
 
 
 def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
@@ -472,7 +494,7 @@ def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
                 return model
             donor = model.servers[source]
             copy = {"disk": donor.holds, "accounts": donor.accounts, "locks": donor.locks, "copies": own.copies + 1}
-            return killed(model, me).with_server(me, forged=0, **copy)
+            return killed(model, me).with_server(me, forged=0, mark=Held(promoted=own.mark.promoted), **copy)
         case _:
             return model
     return model.with_server(me, proofs=log.proofs_number(log.proofs[own.proofs].done(action, state.epoch, answer)))
@@ -511,6 +533,29 @@ def joined(model: Model, log: Log, me: int, action: do.Action) -> Model:
 
 
 # --- what a person does -----------------------------------------------------------------------------
+
+
+def restored(model: Model, me: int) -> Model:
+    """Start a server on a backup without its last transaction, if its controller has seen that one."""
+    own = model.servers[me]
+    last = 1 << own.disk.bit_length() - 1
+    if last == 1 or not gtids(last) <= own.mark.executed:
+        return model
+    return killed(model, me).with_server(me, disk=own.disk & ~last)._replace(restores=model.restores - 1)
+
+
+def accepted(model: Model, log: Log) -> Model:
+    """Run `raftctl failover --accept-data-loss` if the leader asks for it."""
+    state, view = log.states[model.state], log.view(model)
+    if Reason.WOULD_LOSE_WRITES not in [refusal.reason for refusal in log.rules.decide(state, view).refusals]:
+        return model
+    plan = plan_request(state, view, FailoverRequest(by="ann", accept_data_loss=True))
+    assert not isinstance(plan, list), plan
+    after, _ = apply(state, plan.command, 1)
+    assert accepts_failover(after)
+    kept = _held_by(model, members_of(mask_of(state.sync_set)))
+    exists = _held_by(model, list(range(len(model.servers))))
+    return model._replace(state=log.number_of(after), acknowledged=model.acknowledged & kept, written=exists)
 
 
 def forced(model: Model, log: Log, target: int) -> Model:
@@ -561,6 +606,8 @@ def successors(model: Model, log: Log) -> Iterator[tuple[str, Model]]:
         if model.forces and is_lost and log.takes_part(model, me):
             yield f"a person continues with {name}", forced(model, log, me)
         if not own.view:
+            if model.restores:
+                yield f"{name} returns with older data", restored(model, me)
             if model.strays:
                 stray = following(own.disk, STRAYS + me)
                 yield (
@@ -600,7 +647,7 @@ def successors(model: Model, log: Log) -> Iterator[tuple[str, Model]]:
 def settle(model: Model, log: Log) -> Model:
     """Let everybody finish, without further faults. Return the end."""
     model = model._replace(isolated=NOBODY, silent=NOBODY, crashes=0, cuts=0, writes=0)
-    model = model._replace(wishes=0, strays=0, forces=0, stops=0)
+    model = model._replace(wishes=0, strays=0, forces=0, stops=0, restores=0)
     for _ in range(ROUNDS):
         before = model
         for me in range(len(model.servers)):
@@ -621,6 +668,7 @@ def settle(model: Model, log: Log) -> Model:
 def start(log: Log, *, size: int = 3, **budget: int) -> Model:
     """A healthy group with db1 as the primary."""
     state = a_state(data=size, engine=Engine.GROUP, required_gtids=gtids(1), required_acks=0)
+    log.has_marks = bool(budget.get("restores"))
     number = log.number_of(state)
     log.proofs_number(Proofs(accounts=0))
     log.name_number(state)

@@ -57,6 +57,16 @@ Checks:
     DiscardsInSyncSet         R13   ack-set
     SwitchoverUnsynced        R13   liveness
     FencedUnsynced            R13   liveness
+    OverlooksShorterRelayLog  R16   lost-write
+    StoresNothing             R16   lost-write
+    OverlooksReset            R16   lost-write
+    OverlooksOlderData        R16   lost-write
+    ForgetsCommits            R16   lost-write
+    OverlooksUnreplicated     R16   lost-write
+    OpensWithLess             R16   lost-write
+    ProvesWithLess            R16   lost-write
+    EveryEpochPromotes        R16   lost-write
+    NoEpochPromotes           R16   liveness
 
 RAFTCTL_MODEL_SEEDS=5000-20000 runs more seeds.
 `python -m tests.simulation.cluster_model_replay SEED` replays one seed with its trace.
