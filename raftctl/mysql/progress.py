@@ -11,6 +11,7 @@ from raftctl.mysql.users import ADMIN_USER
 _FOR_A_LOCK: Final = "('Waiting for global read lock', 'Waiting for commit lock')"
 _A_WRITE: Final = "^([[:space:]]|/[*][^*]*[*]/)*(INSERT|UPDATE|DELETE|REPLACE)"
 # A test that waits at its beginning says nothing about this server: another member of the group must first apply.
+# One that waits in its commit has the command Connect.
 _SESSIONS: Final = f"""
 SELECT COUNT(IF(USER <> %s AND TIME >= 1, 1, NULL)) AS slow,
        MAX(IF(USER <> %s AND TIME >= 1, STATE, NULL)) AS state,
@@ -22,7 +23,7 @@ SELECT COUNT(IF(USER <> %s AND TIME >= 1, 1, NULL)) AS slow,
        COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}' AND STATE NOT LIKE '%% lock'
                 AND STATE NOT LIKE '%%hook on transaction begin%%', 1, NULL)) AS hanging_tests
 FROM performance_schema.processlist
-WHERE COMMAND IN ('Query', 'Execute', 'Killed') AND USER <> 'system user'
+WHERE (COMMAND IN ('Query', 'Execute', 'Killed') OR INFO = '{EMPTY_TRANSACTION}') AND USER <> 'system user'
 """  # noqa: S608 (only constants)
 _LOCK_HOLDERS: Final = """
 SELECT GROUP_CONCAT(PROCESSLIST_ID, ' (', PROCESSLIST_USER, '@', PROCESSLIST_HOST, ')' SEPARATOR ', ')

@@ -41,6 +41,21 @@ def has_promoted_since(state: ClusterState, then: tuple[int, int]) -> bool:
     return Event.PROMOTE in since or len(since) == HISTORY_LIMIT
 
 
+def _kept_at_accepted_loss(state: ClusterState, then: tuple[int, int]) -> GTIDSet | None:
+    """Return what the cluster went on with at the first accepted loss after this incarnation and epoch, if any."""
+    incarnation, epoch = then
+    since = (
+        list(takewhile(lambda entry: entry.epoch > epoch, reversed(state.history)))
+        if incarnation == state.incarnation
+        else []
+    )
+    accepted = {entry.detail.get("failover") for entry in since if entry.kind == Event.LOSS_ACCEPTED}
+    for entry in reversed(since):
+        if entry.kind == Event.PROMOTE and entry.epoch in accepted:
+            return GTIDSet.parse(entry.detail["certificate"])  # empty if the history has trimmed it
+    return None
+
+
 def _primary_epoch(state: ClusterState) -> tuple[int, int]:
     """Return the latest incarnation and epoch that can have had a primary."""
     return state.incarnation, state.epoch if state.primary else state.epoch - 1
@@ -53,13 +68,15 @@ class Held(msgspec.Struct, frozen=True):
     """What a mysqld has held. The controller stores it, and an older copy is still true.
 
     `received`: not executed yet, and perhaps acknowledged. `lost`, `forgot`: as in the member's report.
-    `promoted`: the promotions up to this incarnation and epoch are past, also if the log is replayed."""
+    `promoted`: the promotions up to this incarnation and epoch are past, also if the log is replayed.
+    `given_up`: what it had when a person let the cluster go on without that. New writes may get the same GTIDs."""
 
     executed: GTIDSet = GTIDSet()
     received: GTIDSet = GTIDSet()
     lost: GTIDSet = GTIDSet()
     forgot: bool = False
     promoted: tuple[int, int] = (0, 0)
+    given_up: GTIDSet = GTIDSet()
 
 
 class HighWater:
@@ -83,8 +100,13 @@ class HighWater:
         self._last, self._has_started = (session, seen, now), False
         received = seen.gtid_received if seen.semi_sync.replica_enabled else held.received - dropped
         forgot = held.forgot or bool(lost or dropped) or is_broken
+        given_up, all_lost = held.given_up, held.lost | lost
+        if (kept := _kept_at_accepted_loss(state, held.promoted)) is not None:
+            given_up |= (seen.holds if me in state.data_members else executed) - kept
+            if state.engine is Engine.GROUP:  # the next attempt to bootstrap must not ask again
+                all_lost &= kept
         promoted = max(held.promoted, _primary_epoch(state))
-        self.held = Held(executed, received - executed, held.lost | lost, forgot, promoted)
+        self.held = Held(executed, received - executed, all_lost, forgot, promoted, given_up)
         if seen.group is not None and seen.group.state is GroupState.ONLINE and seen.group.has_majority and forgot:
             self.caught_up()
         if lost or dropped:
@@ -112,6 +134,9 @@ class HighWater:
             self._last = None
         if isinstance(action, do.DiscardRelayLog):
             self.held = replace(self.held, received=GTIDSet())
+
+    def lost_files(self) -> None:
+        self.held = replace(self.held, forgot=True)
 
     def caught_up(self) -> None:
         self.held = replace(self.held, lost=GTIDSet(), forgot=False)

@@ -213,7 +213,7 @@ class Memory:
             self.went_backwards = self.high_water.note(state, self._me, probe.session, seen, now)
         is_news = rehearsal.finds_relay_log_broken(self.report, known.failed_paths)
         if is_news and state.primary and receives(state, self.report):  # so a primary can replace it at once
-            self.high_water.held = msgspec.structs.replace(self.high_water.held, forgot=True)
+            self.high_water.lost_files()
             self.went_backwards = known.failed_paths[self._me].text
         if self.high_water.held.forgot and not known.forgot:
             known = msgspec.structs.replace(known, forgot=True)
@@ -293,6 +293,7 @@ class Memory:
             unsynced=known.unsynced,
             forgot=known.forgot,
             lost=self.high_water.held.lost,
+            has_given_up=bool(self.high_water.held.given_up - known.errant - known.findings.harmless),
             has_twin=bool(self._twin),
             needs_purged=bool(
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)

@@ -57,6 +57,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing.
     `epoch_seconds`: how long this controller has known the present epoch.
     `unsynced`, `forgot`, `lost`: as in the member's report.
+    `has_given_up`: it has writes whose loss a person has accepted (`high_water.Held`).
     `has_twin`: another member has this server's UUID or id, and keeps it."""
 
     confirmed: bool
@@ -86,6 +87,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     unsynced: bool = False
     forgot: bool = False
     lost: GTIDSet = GTIDSet()
+    has_given_up: bool = False
     has_twin: bool = False
 
     # Only in a MySQL group (`planner.group.memory`)

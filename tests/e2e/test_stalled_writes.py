@@ -15,6 +15,7 @@ from raftctl.planner.stalls import STALL_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.dba_files import OptionFile
 from tests.support.as_root import codes, holding, roles, root, sql
+from tests.support.frozen_thread import frozen
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
@@ -157,6 +158,23 @@ def test_a_primary_that_refuses_writes_is_critical(either):
     sql(either, before.primary, "SET GLOBAL transaction_read_only = ON")
     either.wait(lambda s: s.health == "critical" and "writes-stalled" in codes(s), "the refusal is shown")
     sql(either, before.primary, "SET GLOBAL transaction_read_only = OFF")
+    assert either.wait_healthy().epoch == before.epoch
+
+
+def test_a_primary_whose_commits_hang_is_critical(either):
+    """The thread that syncs the binary log for all others stands still."""
+    before, table = either.wait_healthy(), f"`{either.database}`.hanging"
+    leader = (
+        "SELECT THREAD_OS_ID FROM performance_schema.threads WHERE PROCESSLIST_STATE = 'waiting for handler commit'"
+    )
+    sql(either, before.primary, f"CREATE TABLE {table} (id SERIAL PRIMARY KEY)")
+    sql(either, before.primary, "SET GLOBAL binlog_group_commit_sync_delay = 1000000")
+    in_background(either, before.primary, *[f"INSERT INTO {table} VALUES ()"] * 5)
+    wait_until(lambda: sql(either, before.primary, f"SELECT id FROM {table}"), what="the first commit", timeout=30)
+    time.sleep(0.3)  # into the delay of the second one, which no table shows
+    with frozen(sql(either, before.primary, leader)[0][0]):
+        either.wait(lambda s: s.health == "critical" and "writes-stalled" in codes(s), "the stall is shown")
+    sql(either, before.primary, "SET GLOBAL binlog_group_commit_sync_delay = 0")
     assert either.wait_healthy().epoch == before.epoch
 
 

@@ -15,6 +15,7 @@ from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner import actions as do
 from raftctl.planner.actions import Action
+from raftctl.planner.high_water import accepting_loss
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
@@ -36,7 +37,7 @@ class OneReporterTooFew(Rules):
 
     def decide(self, state: ClusterState, view: ClusterView) -> Verdict:
         more = replace(state, required_acks=state.required_acks + 1) if state.required_acks else state
-        verdict = decide(more, view)
+        verdict = decide(more, accepting_loss(view))  # R16 covers for it wherever the leader has heard of the write
         if isinstance(verdict.command, (c.BeginFailover, c.Promote)):
             return verdict
         return decide(state, view)
@@ -52,7 +53,8 @@ class TrustsWhatIsLeft(Rules):
         return super().apply(state, command, index)
 
     def decide(self, state: ClusterState, view: ClusterView) -> Verdict:
-        return decide(replace(state, failover_cause=""), view)
+        without_r16 = view if state.primary else accepting_loss(view)
+        return decide(replace(state, failover_cause=""), without_r16)
 
 
 class LacksRequired(Rules):

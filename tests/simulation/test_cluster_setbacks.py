@@ -11,7 +11,6 @@ import pytest
 
 from tests.simulation import cluster_model_setback_schedules as setback
 from tests.simulation.cluster_model_faults import SETBACKS, STEADY_POWER
-from tests.simulation.cluster_model_mysqld import Violation
 from tests.simulation.cluster_model_replay import replay
 from tests.simulation.cluster_model_schedules import MEMORY
 from tests.simulation.cluster_model_world import Script, World
@@ -43,7 +42,6 @@ def test_a_cluster_that_has_lost_every_copy_goes_on_when_a_person_accepts_that()
     assert world.operator.commands == ["failover"]
 
 
-@pytest.mark.xfail(raises=Violation, strict=True, reason="the primary keeps its UUID, and replicas compare only GTIDs")
 def test_a_replica_is_rebuilt_if_the_primary_has_used_its_numbers_again() -> None:
     World(0, focus=MEMORY | STEADY_POWER | {"available": True}).run(setback.lost_numbers_are_used_again)
 

@@ -45,8 +45,12 @@ async def keep_saved(directory: Path, current: Callable[[], Held]) -> None:
 
 
 def _save(path: Path, held: Held, before: Held) -> None:
-    """An older file is still true, so progress alone is worth no fsync."""
-    if (held.forgot, held.lost, held.promoted) != (before.forgot, before.lost, before.promoted):
+    """An older file is still true, so progress alone is worth no fsync. But a doubt must survive a loss of power."""
+    if (
+        held.forgot
+        or held.given_up
+        or (held.forgot, held.lost, held.promoted) != (before.forgot, before.lost, before.promoted)
+    ):
         write_durably(path, to_json(held))
     else:
         draft = path.with_name(f".{path.name}.tmp")

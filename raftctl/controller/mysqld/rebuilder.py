@@ -32,6 +32,7 @@ from raftctl.mysql.clone import CloneProgress, discard_prepared_xa
 from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
 from raftctl.mysql.errors import NotVerified
 from raftctl.planner import actions as do
+from raftctl.planner.high_water import Held
 from raftctl.planner.memory import ProbeResult
 
 logger = logging.getLogger(__name__)
@@ -50,11 +51,11 @@ class Rebuilder:
 
     The thread `acting` runs the CLONE. The thread `killing` can `kill` mysqld meanwhile. `verdict` says whether the
     copied data are intact. `ended` is called after each attempt with the error, "" if there is none.
-    `lost` returns the transactions that mysqld had executed and no longer has (rule R16)."""
+    `high_water` returns what mysqld has held (rule R16)."""
 
     context: MysqldContext
     keeper: Keeper
-    lost: Callable[[], GTIDSet]
+    high_water: Callable[[], Held]
     clone_watch: CloneWatch
     executor: ActionExecutor
     acting: Executor
@@ -127,7 +128,7 @@ class Rebuilder:
         state, me = self.context.log.state, self.context.me
         if gone := state.required_gtids - held:
             raise MySQLError(f"{donor} lacks {gone.count()} transactions that the cluster must keep")
-        alone = (executed - held) | foreign
+        alone = (executed - held) | foreign | (executed & self.high_water().given_up)
         saved, why_not = await self._save(alone, donor, epoch)
         covered = await self._act(self.keeper.covered)
         unsaved = alone - saved - (covered or GTIDSet())
@@ -138,7 +139,7 @@ class Rebuilder:
         if not unsaved and covered is not None:
             return clear(unsaved)
         # After a reset, GTIDs say nothing about the rows.
-        is_precaution = not unsaved and not (self.lost() and executed)
+        is_precaution = not unsaved and not (self.high_water().lost and executed)
         why = "the data from before a rebuild. Rows that were written with sql_log_bin = 0 are only here"
         if unsaved:
             why = f"the data from before a rebuild, with {unsaved.count()} transactions that {donor} lacks: {unsaved}"

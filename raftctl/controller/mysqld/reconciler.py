@@ -157,7 +157,7 @@ class MysqldReconciler:
         self._rebuilder = Rebuilder(
             context=context,
             keeper=self.keeper,
-            lost=lambda: self._memory.report.lost,
+            high_water=lambda: self._memory.high_water.held,
             clone_watch=self._clone_watch,
             executor=self._executor,
             acting=self._acting,

@@ -49,7 +49,7 @@ from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
 from raftctl.planner.semi_sync.housekeeping import check_accounts, keep_next_start, keep_settings
-from raftctl.planner.semi_sync.replica import DIVERGED
+from raftctl.planner.semi_sync.replica import DIVERGED, GIVEN_UP
 from raftctl.planner.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
@@ -347,6 +347,8 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     if errant:
         why = f"it has {errant.count()} transactions that {primary} lacks: {errant}"
         return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}", errant=errant)
+    if context.has_given_up:
+        return LocalPlan((Rebuild(primary, GIVEN_UP),), note=f"is rebuilt: {GIVEN_UP}")
     if not seen.gtid_executed and (context.lost or not _is_new(state, context.proofs.primary_executed)):
         return LocalPlan((Rebuild(primary, "it has no data"),), note="is rebuilt: it has no data")
     if context.needs_purged:  # else MySQL would run CLONE by itself, and keep nothing (rule R15)

@@ -49,6 +49,7 @@ READING_ERRORS = frozenset({1236, 13114})
 # exists already; a foreign key fails; a type does not fit.
 DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
 INCOMPLETE = "a CLONE did not finish"
+GIVEN_UP = "it has writes whose loss a person has accepted"
 UNREADABLE = "its relay log cannot be read"
 
 
@@ -158,6 +159,8 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return _stop_and_rebuild(state, me, seen, "it has lost writes")
     if context.lost.restrict(seen.server_uuid):
         return _stop_and_rebuild(state, me, seen, "it has lost transactions that it wrote as primary")
+    if context.has_given_up and me not in state.sync_set:
+        return _stop_and_rebuild(state, me, seen, GIVEN_UP)
     if any(lost.first == 1 for lost in context.lost.intervals()):
         # Older data lack only the last transactions. Here the rows may still exist, and must not be applied twice.
         return _stop_and_rebuild(state, me, seen, "its GTIDs were reset")

@@ -22,6 +22,7 @@ from raftctl.controller.mysqld.rebuilder import Rebuilder
 from raftctl.mysql.binlog import BinlogError, Unreadable
 from raftctl.mysql.saved import Saved
 from raftctl.planner import actions as do
+from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
 from raftctl.planner.memory import ProbeResult
 from tests.support.planner_builders import a_change, a_replica, a_state, gtids
@@ -164,7 +165,7 @@ async def test_a_lost_mysql_group_does_not_wait_for_the_end_of_a_clone(
         rebuilder = Rebuilder(
             context=context,
             keeper=FullDisk(),
-            lost=GTIDSet,
+            high_water=Held,
             clone_watch=clone_watch,
             executor=executor,
             acting=thread,
@@ -199,7 +200,7 @@ async def test_an_aborted_clone_ends_with_its_reason_and_is_not_repeated_at_once
         rebuilder = Rebuilder(
             context=context,
             keeper=FullDisk(),
-            lost=GTIDSet,
+            high_water=Held,
             clone_watch=clone_watch,
             executor=executor,
             acting=threads,
@@ -234,7 +235,7 @@ async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: 
         rebuilder = Rebuilder(
             context=context,
             keeper=FullDisk(),
-            lost=GTIDSet,
+            high_water=Held,
             clone_watch=CloneWatch(directory),
             executor=executor,
             acting=thread,
