@@ -13,9 +13,10 @@ from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 
 STALLED_SECONDS = 5.0
+NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 BROKEN_RELAY_LOG = 13121  # ER_REPLICA_RELAY_LOG_READ_FAILURE
 # mysqld has answered, but not about the account: too many connections, shutdown, its logs, offline_mode.
-_NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 1236, 3032, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
+_NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 3032, NO_BINARY_LOG, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
 
 
 class MySQLState(enum.StrEnum):

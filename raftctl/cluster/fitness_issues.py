@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Final
 
-from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MemberReport, MySQLState, PathFailure
+from raftctl.cluster.facts import NO_BINARY_LOG, STALLED_SECONDS, MemberFacts, MemberReport, MySQLState, PathFailure
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.status_model import Issue, IssueCode, Notice
-
-_NO_BINARY_LOG: Final = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 
 
 def _verdicts(facts: Mapping[str, MemberFacts]) -> dict[str, Fitness]:
@@ -84,14 +81,15 @@ def path_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) ->
 
 
 def _fix_for_path(state: ClusterState, follower: MemberReport, source: MemberReport, failure: PathFailure) -> str:
-    if follower.member == source.member:
+    if failure.code != NO_BINARY_LOG:
+        if follower.member != source.member:
+            return f"Remove the cause on {source.member}, or between the two hosts"
         return "Run `raftctl bootstrap`" if failure.is_about_account else f"Remove the cause on {source.member}"
-    if failure.code != _NO_BINARY_LOG:
-        return f"Remove the cause on {source.member}, or between the two hosts"
     is_behind = source.observation is not None and not source.observation.gtid_purged <= follower.on_disk
     faulty = follower.member if is_behind and follower.member != state.primary and not source.errant else source.member
+    rotate = "" if is_behind else f"On {source.member}, run FLUSH LOCAL BINARY LOGS and purge the earlier ones. "
     first = "`raftctl switchover`, then " if faulty == state.primary else ""
-    return f"If this lasts, run {first}`raftctl member rebuild {faulty}`"
+    return f"{rotate}If this lasts, run {first}`raftctl member rebuild {faulty}`"
 
 
 def notices(facts: Mapping[str, MemberFacts]) -> tuple[Notice, ...]:

@@ -9,6 +9,7 @@ from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.users import ADMIN_USER
 
 _FOR_A_LOCK: Final = "('Waiting for global read lock', 'Waiting for commit lock')"
+_TEXT: Final = "CONVERT(LEFT(CAST(INFO AS BINARY), 1000) USING latin1)"  # a statement may contain any bytes
 _A_WRITE: Final = "^([[:space:]]|/[*][^*]*[*]/)*(INSERT|UPDATE|DELETE|REPLACE)"
 # A test that waits at its beginning says nothing about this server: another member of the group must first apply.
 # One that waits in its commit has the command Connect.
@@ -16,8 +17,8 @@ _SESSIONS: Final = f"""
 SELECT COUNT(IF(USER <> %s AND TIME >= 1, 1, NULL)) AS slow,
        MAX(IF(USER <> %s AND TIME >= 1, STATE, NULL)) AS state,
        COUNT(IF(USER <> %s AND TIME >= 1 AND STATE = 'waiting for handler commit', 1, NULL)) AS committing,
-       COUNT(IF(USER <> %s AND STATE IN {_FOR_A_LOCK} AND INFO NOT REGEXP '^ *(FLUSH|SET) ', 1, NULL)) AS locked,
-       COUNT(IF(STATE REGEXP '^Waiting for (table|schema) ' AND LEFT(INFO, 1000) REGEXP '{_A_WRITE}', 1, NULL))
+       COUNT(IF(USER <> %s AND STATE IN {_FOR_A_LOCK} AND {_TEXT} NOT REGEXP '^ *(FLUSH|SET) ', 1, NULL)) AS locked,
+       COUNT(IF(STATE REGEXP '^Waiting for (table|schema) ' AND {_TEXT} REGEXP '{_A_WRITE}', 1, NULL))
          AS blocked,
        COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}', 1, NULL)) AS tests,
        COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}' AND STATE NOT LIKE '%% lock'

@@ -162,10 +162,12 @@ class KeepAccounts(Action, frozen=True):
 class RepairAccounts(Action, frozen=True):
     """Give raftctl's accounts their passwords, privileges and limits again, because a rehearsal was refused (rule R17).
 
-    `members`: those whose replication accounts are also unlocked. `own`: those that this controller tries itself."""
+    `members`: those whose replication accounts are also unlocked. `own`: those that this controller tries itself.
+    `only_unlock`: set no password, which would delete the second one during a rotation."""
 
     members: tuple[str, ...]
     own: bool = False
+    only_unlock: bool = False
 
 
 class EnableWrites(Action, frozen=True):

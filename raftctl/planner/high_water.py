@@ -102,7 +102,8 @@ class HighWater:
         forgot = held.forgot or bool(lost or dropped) or is_broken
         given_up, all_lost = held.given_up, held.lost | lost
         if (kept := _kept_at_accepted_loss(state, held.promoted)) is not None:
-            given_up |= (seen.holds if me in state.data_members else executed) - kept
+            more = (seen.holds if me in state.data_members else executed) - kept
+            given_up |= more - more.restrict(seen.server_uuid)  # no other server uses this one's numbers
             if state.engine is Engine.GROUP:  # the next attempt to bootstrap must not ask again
                 all_lost &= kept
         promoted = max(held.promoted, _primary_epoch(state))
@@ -141,9 +142,9 @@ class HighWater:
     def caught_up(self) -> None:
         self.held = replace(self.held, lost=GTIDSet(), forgot=False)
 
-    def replaced(self) -> None:
+    def replaced(self, state: ClusterState) -> None:
         """Record that a CLONE replaces the data."""
-        self.held, self._last = Held(promoted=self.held.promoted), None
+        self.held, self._last = Held(promoted=max(self.held.promoted, _primary_epoch(state))), None
 
 
 def unreplicated(state: ClusterState, me: str, seen: MySQLObservation, reports: Mapping[str, MemberReport]) -> GTIDSet:

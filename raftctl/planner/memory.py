@@ -12,7 +12,15 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.durability import can_commit
-from raftctl.cluster.facts import STALLED_SECONDS, MemberReport, MySQLFacts, MySQLState, PathFailure, Stall
+from raftctl.cluster.facts import (
+    BROKEN_RELAY_LOG,
+    STALLED_SECONDS,
+    MemberReport,
+    MySQLFacts,
+    MySQLState,
+    PathFailure,
+    Stall,
+)
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
@@ -136,6 +144,7 @@ class Memory:
         self._executed = GTIDSet()
         self._visited: set[object] = set()  # where it has been since its last transaction
         self._twin = ""
+        self._replaces_relay_log = False
         self._pace = Pace()
         self._backoff = ActionBackoff()
         self._planned: tuple[Action, ...] = ()
@@ -208,13 +217,20 @@ class Memory:
         """Add to `known` whether mysqld has gone backwards (rule R16), and whether it has another member's identity."""
         seen, self.went_backwards = probe.observation, ""
         if known.incomplete or known.unverified:
-            self.high_water.replaced()
-        elif seen is not None:
+            self.high_water.replaced(state)
+        elif seen is not None and (
+            known.confirmed or self.high_water.held != Held()
+        ):  # no mark begins in a replayed log
             self.went_backwards = self.high_water.note(state, self._me, probe.session, seen, now)
-        is_news = rehearsal.finds_relay_log_broken(self.report, known.failed_paths)
-        if is_news and state.primary and receives(state, self.report):  # so a primary can replace it at once
+        own = known.failed_paths.get(self._me)
+        if not (own and own.lasts and own.code == BROKEN_RELAY_LOG):
+            self._replaces_relay_log = False
+        elif (
+            not self._replaces_relay_log and state.primary and receives(state, self.report)
+        ):  # so it catches up at once
+            self._replaces_relay_log = True
             self.high_water.lost_files()
-            self.went_backwards = known.failed_paths[self._me].text
+            self.went_backwards = own.text
         if self.high_water.held.forgot and not known.forgot:
             known = msgspec.structs.replace(known, forgot=True)
         self._twin = rehearsal.twin(state, self._me, seen or self.report.observation, known.reports)
@@ -293,7 +309,7 @@ class Memory:
             unsynced=known.unsynced,
             forgot=known.forgot,
             lost=self.high_water.held.lost,
-            has_given_up=bool(self.high_water.held.given_up - known.errant - known.findings.harmless),
+            has_given_up=bool(self.high_water.held.given_up - known.findings.harmless),
             has_twin=bool(self._twin),
             needs_purged=bool(
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from raftctl.cluster.facts import Stall
+from raftctl.cluster.facts import STALLED_SECONDS, Stall
 
 PAUSE_SECONDS: Final = 3.0  # a client that gives up waiting for a lock may pause this long before its next attempt
 
@@ -38,10 +38,11 @@ class WriteTest(NamedTuple):
 class StallJudge:
     """Judges a primary since its last transaction. `commit_is_slow`: an empty transaction should test the commit."""
 
-    def __init__(self, moved_at: float) -> None:
+    def __init__(self) -> None:
         self.stall: Stall | None = None
         self.commit_is_slow = False
-        self._moved_at = self._since = self._found_at = moved_at
+        self._since: dict[str, float] = {}
+        self._locked_at = 0.0
         self._logged_bytes = 0
 
     def note(self, sessions: Sessions, test: WriteTest, now: float, *, logged_bytes: int, awaits_acks: bool) -> None:
@@ -49,30 +50,31 @@ class StallJudge:
         is_own_wait = not awaits_acks and self._logged_bytes in (0, logged_bytes)
         self._logged_bytes = logged_bytes
         self.commit_is_slow = bool(sessions.committing and not sessions.tests) and is_own_wait
-        where, text = _cause(sessions, test, is_own_wait=is_own_wait)
-        if not where:
-            if self.stall and not (self.stall.is_on_purpose and now - self._found_at <= PAUSE_SECONDS):
-                self.stall = None
-            return
-        if where == "innodb" and test.hangs_since is not None:
-            self._since = max(test.hangs_since, self._moved_at)  # a test that ends, however slowly, is progress
-        elif self.stall is None or self.stall.where != where:
-            self._since = now
-        self._found_at = now
-        self.stall = Stall(where, round(now - self._since) + 1, text)  # the writes had waited a second by then
+        causes = _causes(sessions, test, is_own_wait=is_own_wait)
+        if "lock" in causes:
+            self._locked_at = now
+        elif self.stall and self.stall.where == "lock" and now - self._locked_at <= PAUSE_SECONDS:
+            causes["lock"] = self.stall.text
+        self._since = {where: self._since.get(where, now) for where in causes}
+        if "innodb" in causes and test.hangs_since is not None:  # a test that ends, however slowly, is progress
+            self._since["innodb"] = max(self._since["innodb"], test.hangs_since)
+        # The writes had waited a second before they were found.
+        stalls = [Stall(where, round(now - self._since[where]) + 1, text) for where, text in causes.items()]
+        self.stall = max(stalls, key=lambda stall: min(stall.seconds, STALLED_SECONDS), default=None)
 
 
-def _cause(sessions: Sessions, test: WriteTest, *, is_own_wait: bool) -> tuple[str, str]:
-    """A lock of a table comes last: its holder may itself wait for InnoDB."""
-    waiting = f". {sessions.slow} statements wait, for example in the state {sessions.state!r}" if sessions.slow else ""
+def _causes(sessions: Sessions, test: WriteTest, *, is_own_wait: bool) -> dict[str, str]:
+    """A global read lock explains everything. A lock of a table comes last: its holder may itself wait for InnoDB."""
     if sessions.locked:
-        return "lock", f"they wait for the global read lock of session {sessions.holders or 'unknown'}"
+        return {"lock": f"they wait for the global read lock of session {sessions.holders or 'unknown'}"}
+    waiting = f". {sessions.slow} statements wait, for example in the state {sessions.state!r}" if sessions.slow else ""
+    causes = {}
     if test.hangs_since is not None:
-        return "innodb", f"InnoDB takes no write{waiting}"
+        causes["innodb"] = f"InnoDB takes no write{waiting}"
     if sessions.hanging_tests and is_own_wait:
-        return "commit", f"even an empty transaction does not commit{waiting}"
+        causes["commit"] = f"even an empty transaction does not commit{waiting}"
     if test.refusal:
-        return "refused", f"mysqld refuses them: {test.refusal}"
+        causes["refused"] = f"mysqld refuses them: {test.refusal}"
     if sessions.blocked:
-        return "lock", f"{sessions.blocked} of them wait for a locked table; see sys.schema_table_lock_waits"
-    return "", ""
+        causes["lock"] = f"{sessions.blocked} of them wait for a locked table; see sys.schema_table_lock_waits"
+    return causes

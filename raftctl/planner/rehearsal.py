@@ -8,12 +8,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.facts import BROKEN_RELAY_LOG, MemberReport, PathFailure
+from raftctl.cluster.facts import MemberReport, PathFailure
 from raftctl.cluster.fitness_issues import describe_path
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.actions import RepairAccounts
 from raftctl.planner.view import UP_STATES, ClusterView
+
+_LOCKED = 3118  # ER_ACCOUNT_HAS_BEEN_LOCKED
 
 
 def failures(state: ClusterState, reports: Mapping[str, MemberReport], source: str) -> dict[str, PathFailure]:
@@ -51,16 +53,8 @@ def repair(
     told = {m: reports[m].failed_paths.get(me) for m in state.members if m in reports} | {me: own.get(me)}
     refused = sorted(m for m, failure in told.items() if failure and failure.is_about_account)
     members = tuple(m for m in refused if m != me and m not in state.locked)
-    return RepairAccounts(members, own=me in refused) if members or me in refused else None
-
-
-def finds_relay_log_broken(before: MemberReport, own: Mapping[str, PathFailure]) -> bool:
-    """Whether the rehearsals `own` have newly confirmed that files of the relay log are gone (rule R16)."""
-
-    def is_broken(failure: PathFailure | None) -> bool:
-        return failure is not None and failure.lasts and failure.code == BROKEN_RELAY_LOG
-
-    return is_broken(own.get(before.member)) and not is_broken(before.failed_paths.get(before.member))
+    only_unlock = me not in refused and all(failure.code == _LOCKED for m in members if (failure := told[m]))
+    return RepairAccounts(members, own=me in refused, only_unlock=only_unlock) if members or me in refused else None
 
 
 def twin(state: ClusterState, me: str, seen: MySQLObservation | None, reports: Mapping[str, MemberReport]) -> str:

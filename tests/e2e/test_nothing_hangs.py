@@ -15,6 +15,7 @@ from raftctl.mysql.errors import StatementTimeout
 from raftctl.mysql.semisync import flush_pending_acks
 from raftctl.sandbox.cluster import Target
 from raftctl.secret import Secret
+from tests.support.as_root import codes, sql
 from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
@@ -107,14 +108,25 @@ def test_status_shows_why_a_receiver_stops_again_and_again(stage: Stage) -> None
 
     def shows_the_cause(status: ClusterStatus) -> bool:
         texts = [issue.text for issue in status.issues if issue.member == replica]
-        return any("times in a row" in text and "server ids" in text for text in texts)
+        return any("times in a row" in text and "max_allowed_packet" in text for text in texts)
 
+    sql(stage, replica, "SET GLOBAL replica_max_allowed_packet = 1024", "STOP REPLICA IO_THREAD")
+    try:
+        sql(stage, primary, "CREATE TABLE app.wide (id INT PRIMARY KEY) SELECT 1 id, REPEAT('x', 1000000) b")
+        stage.wait(shows_the_cause, "status to show MySQL's error", timeout=40)
+    finally:
+        sql(stage, replica, "SET GLOBAL replica_max_allowed_packet = DEFAULT")
+    stage.wait_healthy()
+
+
+def test_a_replica_with_the_primarys_server_id_is_unfit(stage: Stage) -> None:
+    primary, replica = roles(stage)
     with own(stage, primary) as source, own(stage, replica) as conn:
         right = conn.scalar("SELECT @@server_id")
         conn.execute("SET GLOBAL server_id = %s", (source.scalar("SELECT @@server_id"),))
         try:
             conn.execute("STOP REPLICA IO_THREAD")
-            stage.wait(shows_the_cause, "status to show MySQL's error", timeout=40)
+            stage.wait(lambda s: "unfit" in codes(s, replica), "status to name it", timeout=40)
         finally:
             conn.execute("SET GLOBAL server_id = %s", (right,))
     stage.wait_healthy()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from raftctl.sandbox.cluster import Target
@@ -88,14 +86,14 @@ def test_the_advice_for_a_deleted_binary_log_works(either, distribution):
     sql(either, primary, *tag, f"CREATE TABLE `{either.database}`.tagged (id INT PRIMARY KEY)")
     either.wait_equal(primary)
     sql(either, primary, "FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
+    sql(either, first, "FLUSH LOCAL BINARY LOGS")
     max(either.data_directory(first).glob("binlog.[0-9]*")).unlink()
 
-    def failing(status):
-        return [issue for issue in status.issues if issue.code == "path-fails"]
+    status = either.wait(lambda s: "path-fails" in codes(s, first), "it is named")
 
-    issues = failing(either.wait(lambda s: len(failing(s)) == 2, "both others fail to get it"))
-    assert {issue.member for issue in issues} == {first}
-    (command,) = {found for issue in issues for found in re.findall(r"`raftctl ([^`]+)`", issue.text)}
-    done = either.raftctl(*command.split(), "--yes")
-    assert done.returncode == 0, done
-    either.wait_healthy()
+    assert {issue.member for issue in status.issues if issue.code == "path-fails"} == {first}
+    newest = sql(either, first, "FLUSH LOCAL BINARY LOGS", "SHOW BINARY LOGS")[-1][0]
+    sql(either, first, f"PURGE BINARY LOGS TO '{newest}'")
+    with either.writing() as writer:
+        either.make_primary(first)
+    either.verify(writer)

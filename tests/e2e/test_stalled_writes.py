@@ -147,6 +147,7 @@ def test_a_lock_that_stops_all_writes_is_critical_and_causes_no_failover(either,
     member = either.cluster.inventory.members()[before.primary]
     with either.writing(patience=120.0) as writer:
         with holding(either, before.primary, lock):
+            in_background(either, before.primary, b"delete FROM app.raftctl_written WHERE _binary'\xff\xfe' = ''")
             either.wait(lambda s: s.health == "critical" and "writes-stalled" in codes(s), "the stall is shown")
             either.wait(lambda _: either.cluster.ask(member, 5.0).report.stall.seconds > LONG_SECONDS, "the deadline")
         assert writer.wait_for(20, 60)
@@ -164,9 +165,7 @@ def test_a_primary_that_refuses_writes_is_critical(either):
 def test_a_primary_whose_commits_hang_is_critical(either):
     """The thread that syncs the binary log for all others stands still."""
     before, table = either.wait_healthy(), f"`{either.database}`.hanging"
-    leader = (
-        "SELECT THREAD_OS_ID FROM performance_schema.threads WHERE PROCESSLIST_STATE = 'waiting for handler commit'"
-    )
+    leader = "SELECT THREAD_OS_ID FROM performance_schema.threads WHERE PROCESSLIST_INFO LIKE 'INSERT%'"
     sql(either, before.primary, f"CREATE TABLE {table} (id SERIAL PRIMARY KEY)")
     sql(either, before.primary, "SET GLOBAL binlog_group_commit_sync_delay = 1000000")
     in_background(either, before.primary, *[f"INSERT INTO {table} VALUES ()"] * 5)

@@ -119,7 +119,7 @@ class ActionExecutor:
             case do.CommitEmpty():
                 self._commit_empty(action)
             case do.RepairAccounts():
-                self._repair_accounts(action)
+                return self._repair_accounts(action)
             case do.LeaveGroup(kill=True):  # without _open(): mysqld may not accept connections
                 self._kill(epoch)
             case _ if type(action) in _FREEING:
@@ -289,17 +289,24 @@ class ActionExecutor:
         accounts.keep_accounts(conn, passwords, locked=action.locked, privileges=privileges, timeout=STATEMENT_SECONDS)
         self._accounts.remember(*made)
 
-    def _repair_accounts(self, action: do.RepairAccounts) -> None:
+    def _repair_accounts(self, action: do.RepairAccounts) -> tuple[str, ...]:
+        """Return the accounts that did not exist."""
+        if action.only_unlock:
+            accounts.admit(self._open(), *action.members)
+            return ()
         uids = accounts.remote_users({name: member.uid for name, member in self._context.members().items()})
         users = [accounts.replication_user(name) for name in action.members]
         if action.own:
             self._repair_own_account()
             users += local_users(self._profile.engine, self._context.me)
         self._limits.forget()
-        for user in (user for user in users if user in uids):
+        users = [user for user in users if user in uids]
+        missing = accounts.missing_accounts(self._open(), users, timeout=ACCOUNTS_SECONDS)
+        for user in users:
             password = self._context.password(user, uids[user])
             accounts.repair_remote_account(self._open(), user, password, self._profile.replication_privileges)
         self._try_to_lift_limits(self._open())
+        return tuple(missing)
 
     def _repair_own_account(self) -> None:
         """The administrative port has an account of its own. If that fails too, a session from before may be left."""

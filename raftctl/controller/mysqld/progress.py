@@ -48,7 +48,7 @@ class ProgressWatch:
         files: Callable[[], ServerFiles | None],
         on_change: Callable[[], None],
     ) -> None:
-        self.judge = StallJudge(context.clock())
+        self.judge = StallJudge()
         self.failure: PathFailure | None = None
         self.notices: tuple[Violated, ...] = ()
         self._context = context
@@ -82,9 +82,9 @@ class ProgressWatch:
             before, seen, sessions = self._findings(), self._seen(), None
             is_watched = seen is not None and self._should_move(seen)
             if seen is None or not is_watched or seen.gtid_executed != executed:
-                self.judge, executed = StallJudge(self._context.clock()), seen.gtid_executed if seen else None
+                self.judge, executed = StallJudge(), seen.gtid_executed if seen else None
             else:
-                with contextlib.suppress(MySQLError):  # the probe reports a mysqld that does not answer
+                with contextlib.suppress(MySQLError):  # the probe and `failure` still report what is wrong
                     sessions = await self._look(seen)
             self.failure = self._failure() if seen is not None and not seen.offline_mode else None
             if self._test.refusal:

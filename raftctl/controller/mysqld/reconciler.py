@@ -544,7 +544,7 @@ def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | Non
             return Event.OUTSIDER_COUNTED, f"an outsider uses semi-sync, so commits wait for {acks} acknowledgements"
         case do.DisconnectReaders():
             return Event.OUTSIDER_DISCONNECTED, "commits waited for an outsider that did not acknowledge them"
-        case do.CheckAccounts() if names:
+        case do.CheckAccounts() | do.RepairAccounts() if names:
             return Event.ACCOUNTS_MISSING, f"{names}: created again"
         case do.RepairAccounts(members, own):
             whose = ", ".join([*(["the controller"] if own else []), *members])

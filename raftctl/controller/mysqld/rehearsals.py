@@ -13,14 +13,16 @@ from functools import partial
 from typing import Final
 
 from raftctl.client.api import split_address
-from raftctl.cluster.facts import BROKEN_RELAY_LOG, MemberReport, MySQLState, PathFailure
+from raftctl.cluster.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MemberReport, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.process.tasks import in_own_thread, rest
 from raftctl.errors import MySQLError
 from raftctl.mysql import relay_log
 from raftctl.mysql.accounts import missing_grants, remote_users, replication_user
+from raftctl.mysql.binlog import BinlogError
 from raftctl.mysql.certificates import trusting
 from raftctl.mysql.client import Connection, Endpoint, at_admin_port, connect
 from raftctl.mysql.dump_request import ask_for_binary_log
@@ -28,6 +30,7 @@ from raftctl.mysql.errors import AccessDenied
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.server_facts import missing_privileges
 from raftctl.mysql.sessions import WATCHER
+from raftctl.mysql.unacknowledged import last_file
 from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.planner.view import UP_STATES
 
@@ -107,11 +110,15 @@ class Rehearsals:
         for source, error in results.items():
             self._tried_at[source] = now
             failed.pop(source, None)
-            if error is not None:
-                lasts = now - self._failing_since.setdefault(source, now) >= LASTS_SECONDS
-                failed[source] = PathFailure(error.code or 0, str(error)[:_TEXT_MAX], lasts)
+            if error is None:
+                self._failing_since.pop(source, None)
+                continue
+            seconds = now - self._failing_since.setdefault(source, now)
+            failure = PathFailure(error.code or 0, str(error)[:_TEXT_MAX], lasts=seconds >= LASTS_SECONDS)
+            if seconds or not failure.is_about_account:  # its controller may just be unlocking or creating it
+                failed[source] = failure
         self.failed = {source: failure for source, failure in failed.items() if source in sources}
-        self._failing_since = {source: self._failing_since[source] for source in self.failed}
+        self._failing_since = {source: at for source, at in self._failing_since.items() if source in sources}
         self._tried_at = {source: at for source, at in self._tried_at.items() if source in sources}
 
     def _try(self, state: ClusterState, source: str) -> MySQLError | None:
@@ -138,7 +145,13 @@ class Rehearsals:
                 if seen is not None and seen.semi_sync.replica_status:
                     relay_log.locate(conn).check()
             except OSError as error:
-                raise MySQLError(f"its relay log is not whole: {error.strerror}", code=BROKEN_RELAY_LOG) from None
+                code = BROKEN_RELAY_LOG if isinstance(error, FileNotFoundError) else 0
+                raise MySQLError(f"its relay log cannot be synced: {error.strerror or error}", code=code) from None
+        try:  # the others do not notice this if mysqld answers their request from an older file
+            if (files := remembered(self._context.directory)) and not last_file(files).lstat().st_size:
+                raise OSError("it is empty")
+        except (OSError, BinlogError) as error:
+            raise MySQLError(f"its newest binary log cannot be read: {error}", code=NO_BINARY_LOG) from None
         self._try_next_account(state, own)
 
     def _try_next_account(self, state: ClusterState, own: Endpoint) -> None:

@@ -65,9 +65,9 @@ class DataRecord(msgspec.Struct, frozen=True):
 def skipped_between(earlier: MySQLObservation, seen: MySQLObservation) -> GTIDSet:
     """Return the source's transactions that somebody has added to `gtid_purged`, so that the applier skips them.
 
-    PURGE BINARY LOGS adds only executed ones, and the oldest first."""
+    PURGE BINARY LOGS adds only executed ones, oldest first. Without `log_replica_updates`, the applier adds all."""
     source = seen.channel.source_uuid if seen.channel else ""
-    if not source or seen.gtid_purged == earlier.gtid_purged:
+    if not source or seen.gtid_purged == earlier.gtid_purged or "log_replica_updates" in seen.restart_pending:
         return GTIDSet()
     logged = earlier.gtid_executed - seen.gtid_purged
     return (seen.gtid_purged - earlier.gtid_executed).restrict(source) if logged else GTIDSet()

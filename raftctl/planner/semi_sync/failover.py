@@ -80,10 +80,11 @@ def _crash_loop(state: ClusterState, view: ClusterView) -> Diagnosis | None:
 def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
     """Return the reason to delay a failover, or None if the failover may start now.
 
-    There are four possible reasons:
+    The possible reasons:
     - The primary stalls, and no other member could commit in its place.
     - The primary's mysqld is dead, but a restart is probably quicker than a failover.
-    - The primary's controller is silent, but mysqld still sends heartbeats, and the controller may be restarting.
+    - The primary's controller is silent, but mysqld still sends heartbeats, and the controller may be restarting,
+      or no replica could be promoted.
     - mysqld still sends heartbeats, and a recent failover had the same cause (`failover.cooldown`)."""
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
@@ -94,6 +95,9 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     if diagnosis.cause is Cause.WRITES_LOST or not witnesses:
         return None
     heard = f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
+    replicas = [report for m in state.sync_set if m != state.primary and (report := view.up(state, m))]
+    if diagnosis.cause is Cause.HOST_SILENT and all(report.errant or report.unfit for report in replicas):
+        return Refusal(Reason.ERRANT_TRANSACTIONS, f"{heard}, and no replica could be promoted", state.primary)
     silence = min(silence_seconds(view, state.primary), _replicas_heard_seconds(state, view))
     may_return = silence < LEASE_MARGIN * state.settings.lease_ttl and not _crash_loop(state, view)
     if diagnosis.cause is Cause.HOST_SILENT and may_return:

@@ -107,7 +107,7 @@ def test_no_switchover_goes_to_a_member_that_nobody_could_follow():
 def test_a_refused_account_is_repaired_unless_it_is_locked_on_purpose(code, locked, repaired):
     report = replace(a_report("db3", state=STEADY), failed_paths={"db2": PathFailure(code, "refused")})
     found = repair(a_state(locked=locked), "db2", {}, {"db3": report})
-    assert found == (do.RepairAccounts(("db3",)) if repaired else None)
+    assert found == (do.RepairAccounts(("db3",), only_unlock=code == 3118) if repaired else None)
 
 
 @pytest.mark.parametrize(
@@ -124,3 +124,13 @@ def test_accepting_a_loss_in_a_failover_does_not_allow_erasing_the_old_primary()
     state = applied(replace(FAILOVER, rebuilds={"db1": "uuid"}), failover_acceptance("db1", 2, by="dba", why=""))
     assert not accepts_rebuild(state, "db1")
     assert accepts_rebuild(applied(state, rebuild_acceptance(state, "db1", by="dba")), "db1")
+
+
+@pytest.mark.parametrize(("is_cloned", "given_up"), [(False, "A:101-105"), (True, "")])
+def test_only_data_from_before_an_accepted_loss_count_as_given_up(is_cloned, given_up):
+    accepted = applied(FAILOVER, failover_acceptance("db1", FAILOVER.epoch, by="dba", why=""))
+    after, water = applied(accepted, choose(accepted, fenced())), HighWater(Held(promoted=(1, 1)))
+    if is_cloned:
+        water.replaced(after)
+    water.note(after, "db1", 1, a_replica(executed="A:1-105,B:1"), 0.0)
+    assert water.held.given_up == gtids(given_up)

@@ -351,6 +351,7 @@ def test_what_acknowledged_writes_depend_on_is_restored() -> None:
         do.KeepSettings(("sync_binlog = 0",), changed=("sync_binlog",)),
         do.CheckAccounts(members),
         do.UnlockAccounts(STATE.data_members),
+        do.UseGroupAccount(),  # the others are to join
         do.KeepSettings(("super_read_only was persisted",), persisted=("super_read_only",)),
     )
 

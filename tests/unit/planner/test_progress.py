@@ -9,6 +9,7 @@ from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.planner.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.progress import Sessions, StallJudge, WriteTest
+from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.planner.semi_sync.membership import membership_rules
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.planner_builders import UUIDS, a_channel, a_replica, a_report, a_source, a_state, a_view
@@ -19,7 +20,7 @@ SLOW, COMMITTING = Sessions(slow=3), Sessions(slow=3, committing=3, tests=1, han
 
 def shown(look, *, seconds=30, awaits_acks=False):
     """Look once a second. Return when `status` first shows a stall, where, and whether it spares the primary."""
-    judge = StallJudge(0.0)
+    judge = StallJudge()
     for now in range(1, seconds):
         sessions, test, logged = look(now)
         judge.note(sessions, test, now, logged_bytes=logged, awaits_acks=awaits_acks)
@@ -38,6 +39,11 @@ def shown(look, *, seconds=30, awaits_acks=False):
         pytest.param(lambda _: (SLOW, HANGS, 0), (5, "innodb", False), id="InnoDB"),
         pytest.param(lambda _: (Sessions(blocked=9), HANGS, 0), (5, "innodb", False), id="a lock's holder hangs"),
         pytest.param(lambda _: (COMMITTING, WORKS, 7), (5, "commit", False), id="the commit"),
+        pytest.param(
+            lambda now: (COMMITTING, WriteTest(now) if now % 2 else WORKS, 7),
+            (5, "commit", False),
+            id="and a slow test",
+        ),
         pytest.param(lambda _: (Sessions(locked=1), HANGS, 0), (5, "lock", True), id="global read lock"),
         pytest.param(lambda now: (Sessions(locked=now % 2), WORKS, 0), (5, "lock", True), id="a client that gives up"),
         pytest.param(lambda _: (Sessions(blocked=1), WORKS, 0), (5, "lock", True), id="a locked table"),
@@ -88,3 +94,11 @@ def test_a_promotion_that_waits_for_replicas_lets_a_person_rebuild_one(sync_set,
     state = a_state(phase=Phase.PROMOTING, sync_set=sync_set)
     decided = membership_rules.request_rebuild(state, a_view(state), "db2", by="dba")
     assert isinstance(decided, c.BeginRebuild) == is_accepted
+
+
+@pytest.mark.parametrize(("errant", "fails_over"), [("", True), ("C:1", False)])
+def test_a_primary_that_works_without_its_controller_stays_if_nobody_could_replace_it(errant, fails_over):
+    state, hears = a_state(), a_replica(channel=a_channel(heard_seconds=0.01))
+    reports = [a_report(name, state=state, seen=hears, errant=errant) for name in ("db2", "db3")]
+    view = a_view(state, reports=reports, ages={"db1": 60.0})
+    assert isinstance(consider_failover(state, view), c.BeginFailover) == fails_over
