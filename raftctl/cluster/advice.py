@@ -36,8 +36,7 @@ ADVICE: Final = {
     "connect to {member}, run `raftctl failover`. To write without them, run `raftctl config set "
     "durability_policy=available`",
     IssueCode.SEMI_SYNC_OFF: f"wait: its controller turns it on again. If it does not, {_LOGS}",
-    IssueCode.MYSQLD_DOWN: f"if it does not start again by itself, or keeps crashing, {_LOGS}. If its data are "
-    "damaged, move its data directory aside, start mysqld on a new one, and run `raftctl bootstrap`",
+    IssueCode.MYSQLD_DOWN: f"if it does not start again by itself, {_LOGS}",
     IssueCode.MYSQLD_UNRESPONSIVE: "check the load, the memory and the disk of its host",
     IssueCode.DISK_STALLED: "check the disk, the RAID controller or the storage network of its host",
     IssueCode.DISK_FULL: "free some space there: mysqld then continues by itself",
@@ -89,6 +88,9 @@ FAILING: Final = (
 FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
 IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"
 STILL: Final = "nothing has moved for {seconds:.0f} s, so do not wait: see `raftctl logs {member}`"
+START_AFRESH: Final = (
+    ". If its data are damaged, move its data directory aside, start mysqld on a new one, and run `raftctl bootstrap`"
+)
 HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
 
 _OF_THE_PRIMARY: Final = frozenset({IssueCode.NO_PRIMARY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.CHANGE_UNDER_WAY})
@@ -132,7 +134,8 @@ def _without_progress(issue: Issue, status: ClusterStatus) -> str | None:
     if hindrances := [other.code for other in status.issues if other.member == row.name and other.code in _HINDERING]:
         return f"it cannot return before you have solved: {', '.join(hindrances)}"
     if row.mysql.state == MySQLState.DOWN:
-        return f"start its mysqld. If it does not start, {_LOGS}"
+        is_replaceable = status.primary not in (None, row.name) and not row.in_sync_set
+        return f"start its mysqld. If it does not start, {_LOGS}{START_AFRESH if is_replaceable else ''}"
     if row.mysql.error:
         return FAILING_PRIMARY if row.name == status.primary else FAILING
     return IDLE if issue.code in _CATCHING_UP and not _receives(row, status) else None

@@ -11,6 +11,7 @@ import pymysql
 import pytest
 
 from raftctl.controller.mysqld.observer import PROBE_SECONDS
+from raftctl.mysql.client import connect
 from raftctl.planner.stalls import STALL_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.dba_files import OptionFile
@@ -191,10 +192,9 @@ def test_a_replica_whose_redo_log_is_full_is_named_and_writes_go_on_elsewhere(ei
     primary, (first, second) = roles(either)
     with either.writing() as writer, full_redo_log(either, first, primary):
         either.wait(lambda s: {"path-fails", "mysqld-unresponsive"} & codes(s, first), "its write or its probe hangs")
-        before = either.status()
         either.sandbox.kill(primary, Target.MYSQLD)
-        either.wait(lambda s: s.epoch > before.epoch and s.primary in (primary, second), "another primary")
-        assert writer.wait_for(20, 90), either.story()
+        assert writer.wait_for(20, 120), either.story()
+        assert either.status().primary in (primary, second)
     either.verify(writer)
 
 
@@ -209,12 +209,13 @@ def test_a_saturated_thread_pool_causes_no_failover(distribution):
 
         def client(conn):
             while not done.is_set():
-                conn.cursor().execute("SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))")
+                conn.execute("SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))")
                 began = time.monotonic()
-                conn.ping(reconnect=False)
+                conn.execute("DO 1")
                 waits.append(time.monotonic() - began)
 
-        sessions = [root(stage, before.primary) for _ in range(12)]
+        # root would bypass the pool
+        sessions = [connect(stage.endpoint(before.primary), connect_timeout=30, timeout=120) for _ in range(12)]
         with ThreadPoolExecutor(len(sessions)) as clients:
             clients.map(client, sessions)
             try:

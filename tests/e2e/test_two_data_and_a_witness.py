@@ -6,8 +6,10 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -209,16 +211,12 @@ def test_a_lone_primary_is_lost_for_good(stage: Stage) -> None:
     for log in old:
         os.utime(log, (long_ago, long_ago))
     stage.sandbox.start(primary, Target.HOST)
-    command = f"raftctl member rebuild {primary}"
-    stage.wait(
-        lambda s: any("cannot save" in i.text and f"`{command}`" in i.text for i in s.issues),
-        "status says that not all writes can be saved",
-    )
-    assert alone <= stage.executed(primary)
-    stage.wait_for_entries("errant-saved", primary)
+    status = stage.wait(lambda s: set(codes(s)) == {IssueCode.DATA_KEPT}, "what cannot be saved is kept", timeout=180)
+    (kept,) = (one for row in status.members if row.name == primary for one in row.mysql.kept if one.is_missed)
+    assert (str(alone) in kept.why, kept.until) == (True, None)
+    assert Path(kept.path, stage.database, "stray.ibd").exists()
     assert [e.member for e in stage.history() if e.kind == "errant-saved"] == [primary]
-    done = stage.raftctl("--timeout", "150s", *command.split()[1:], "--yes", timeout=180.0)
-    assert done.returncode == 0, (done, stage.story())
+    shutil.rmtree(kept.path)
     assert stage.wait_healthy().primary == replica
 
 

@@ -120,7 +120,7 @@ class Controller:
             case do.PointTo():
                 self.knows_login = True
             case do.Rebuild() if self.name in self._world.cloning:  # a real CLONE outlasts a look and a save
-                self.memory.high_water.replaced()
+                self.memory.high_water.replaced(self.state)
                 self.held_file = HeldFile(self.memory.high_water.held)
 
     # --- the log --------------------------------------------------------------------------------------

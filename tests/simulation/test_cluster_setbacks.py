@@ -33,7 +33,10 @@ SEEDS = range(*map(int, os.environ.get("RAFTCTL_MODEL_SEEDS", "0-120").split("-"
     ],
 )
 def test_one_setback_loses_nothing_and_needs_no_person(script: Script) -> None:
-    World(0, focus=MEMORY | STEADY_POWER).run(script)
+    world = World(0, focus=MEMORY | STEADY_POWER)
+    world.run(script)
+    assert world.operator.commands == []
+    assert all(map(world.mysqlds[world.state.primary].has, world.acknowledged))
 
 
 def test_a_cluster_that_has_lost_every_copy_goes_on_when_a_person_accepts_that() -> None:
@@ -43,7 +46,10 @@ def test_a_cluster_that_has_lost_every_copy_goes_on_when_a_person_accepts_that()
 
 
 def test_a_replica_is_rebuilt_if_the_primary_has_used_its_numbers_again() -> None:
-    World(0, focus=MEMORY | STEADY_POWER | {"available": True}).run(setback.lost_numbers_are_used_again)
+    world = World(0, focus=MEMORY | STEADY_POWER | {"available": True})
+    world.run(setback.lost_numbers_are_used_again)
+    assert world.operator.commands == ["failover"]
+    assert not any(world.setbacks.taken & mysqld.transactions for mysqld in world.mysqlds.values())
 
 
 @pytest.mark.parametrize(
