@@ -357,6 +357,31 @@ MUTANTS += [
     Mutant("R18: give way to a member that has gone backwards", PROMOTION, " or report.lost", "", STUCK),
     Mutant("R18: give way to a member that has diverged", PROMOTION, " and not has_diverged", "", STUCK),
 ]
+PROGRESS = "tests/unit/planner/test_progress.py"
+MUTANTS += [
+    Mutant("R16: keep writes that were given up", HIGH_WATER, "given_up |= more", "given_up &= more", RULES),
+    Mutant(
+        "R6: count a replica that would skip new writes",
+        "planner/semi_sync/sync_set.py",
+        " or report.errant.restrict(source.server_uuid)",
+        "",
+        PROGRESS,
+    ),
+    Mutant(
+        "R18: take a large commit for a stall",
+        "planner/progress.py",
+        " and self._logged_bytes in (0, logged_bytes)",
+        "",
+        PROGRESS,
+    ),
+    Mutant(
+        "R18: take slow tests for one that hangs",
+        "planner/progress.py",
+        "= max(self._since",
+        "= min(self._since",
+        PROGRESS,
+    ),
+]
 POWER_CUT = (
     "tests/integration/raft/test_raft_power_cut.py"  # only as root; no other test notices a log that is not synced
 )
