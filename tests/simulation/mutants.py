@@ -408,6 +408,8 @@ def run(copy: Path, *arguments: str) -> str:
         )
     except subprocess.TimeoutExpired:
         return UNFINISHED
+    if done.returncode > 1:  # pytest has not run the tests, so none has noticed anything
+        raise RuntimeError(f"{' '.join(arguments)}: {done.stdout}{done.stderr}")
     return "" if done.returncode == 0 else (done.stdout.strip() or done.stderr.strip())
 
 

@@ -45,12 +45,15 @@ def _run_on(statement: Statement, scene: Scene, member: str) -> bool:
             scene.say(f"{member}: {error}")
             return False
         # Several servers that each log the same change would only conflict with each other.
-        if statement.writes and (len(scene.targets) > 1 or scene.draws("unlogged").random() < 0.3):
+        is_unlogged = len(scene.targets) > 1 or scene.draws("unlogged").random() < 0.3
+        if statement.writes and is_unlogged:
             _run(scene, conn, member, UNLOGGED, words, writes=False)
         parts = statement.sql.split("; ")
         done = [sql for sql in parts if _run(scene, conn, member, sql, words, writes=statement.writes)]
         if done and statement.undo:
-            scene.to_undo(functools.partial(_undo, statement, scene, member, words))
+            is_replicated = statement.writes and member == scene.primary and not is_unlogged
+            for name in scene.members if is_replicated and "INSTALL" not in statement.undo else [member]:
+                scene.to_undo(functools.partial(_undo, statement, scene, name, words))
         if statement.stays_open:
             scene.to_undo(scene.sessions.enter_context(session.pop_all()).close)
         return bool(set(done) - _ONLY_PREPARES) or len(done) == len(parts)

@@ -242,6 +242,8 @@ def test_a_failure_at_any_step_puts_everything_back(distribution, monkeypatch):
 
         def initialize_and_lose_the_replicas(*arguments, real=formation.initialize, **options):
             real(*arguments, **options)
+            # Else a failover would end the trouble.
+            assert run_program("-i", str(site.sandbox.inventory), "pause", timeout=60).returncode == 0
             refuse_replicas()
             dumps = site.sql("db2", "SELECT id FROM performance_schema.processlist WHERE user LIKE 'raftctl_repl%'")
             site.sql("db2", ";".join(f"KILL {number}" for number in dumps.split()))
