@@ -83,7 +83,7 @@ AWAY: Final = "start its host and its controller. If it is lost for good, run `r
 WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
 FAILING: Final = (
     "this does not end by waiting: remove the cause of the error. `raftctl member rejoin {member}` tries again, "
-    "`raftctl member rebuild {member}` replaces its data. For a missing plugin or option, run `raftctl bootstrap`"
+    "`raftctl member rebuild {member}` replaces its data. If a plugin is missing, restart its mysqld"
 )
 FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
 IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"

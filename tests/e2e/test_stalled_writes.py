@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 import pytest
 
-from raftctl.controller.mysqld.observer import PROBE_SECONDS
 from raftctl.mysql.client import connect
 from raftctl.planner.stalls import STALL_SECONDS
 from raftctl.sandbox.cluster import Target
@@ -201,26 +200,27 @@ def test_a_replica_whose_redo_log_is_full_is_named_and_writes_go_on_elsewhere(ei
 def test_a_saturated_thread_pool_causes_no_failover(distribution):
     if distribution.version < (9, 7):
         pytest.skip("this MySQL has no thread pool")
-    pool = "plugin_load_add = thread_pool.so\nthread_pool_size = 1\nthread_pool_stall_limit = 600\n"
+    pool = "plugin_load_add = thread_pool.so\nthread_pool_size = 1\nthread_pool_max_transactions_limit = 0\n"
     with start_stage(settings=CALM, mysql_options=(OptionFile(f"[mysqld]\n{pool}"),)) as stage:
         before = stage.wait_healthy()
         assert sql(stage, before.primary, "SELECT @@thread_handling") == (("loaded-dynamically",),)
-        done, waits = threading.Event(), []
-
-        def client(conn):
-            while not done.is_set():
-                conn.execute("SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))")
-                began = time.monotonic()
-                conn.execute("DO 1")
-                waits.append(time.monotonic() - began)
-
-        # root would bypass the pool
-        sessions = [connect(stage.endpoint(before.primary), connect_timeout=30, timeout=120) for _ in range(12)]
-        with ThreadPoolExecutor(len(sessions)) as clients:
-            clients.map(client, sessions)
+        sessions = [connect(stage.endpoint(before.primary), connect_timeout=30, timeout=120) for _ in range(13)]
+        running = "SELECT ID FROM performance_schema.processlist WHERE INFO LIKE 'SELECT /*%'"
+        busy = "SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))"
+        with root(stage, before.primary) as dba, ThreadPoolExecutor(len(sessions)) as clients:  # root bypasses the pool
+            dba.cursor().execute(
+                "SET GLOBAL thread_pool_max_active_query_threads = 1, GLOBAL thread_pool_stall_limit = 600"
+            )
+            dba.cursor().execute("SET GLOBAL thread_pool_query_threads_per_group = 1")
+            for conn in sessions[1:]:
+                clients.submit(conn.execute, busy)
+            wait_until(lambda: dba.cursor().execute(running), what="they fill the pool", timeout=30)
+            queued = clients.submit(lambda: [sessions[0].execute("DO SLEEP(0.1)") for _ in range(20)])
             try:
                 stays(stage, before, without=["mysqld-unresponsive"])
+                assert not queued.done(), "a probe would have queued like this client"
             finally:
-                done.set()
-        assert max(waits) > PROBE_SECONDS, "a probe would have queued behind these clients"
+                dba.cursor().execute(
+                    "SET GLOBAL thread_pool_max_active_query_threads = 0, GLOBAL thread_pool_stall_limit = DEFAULT"
+                )
         assert stage.wait_healthy().epoch == before.epoch

@@ -212,7 +212,8 @@ def test_a_complete_outage(mysqld_factory: MySQLFactory, writers: Writers, tmp_p
         context: Any = SimpleNamespace(endpoint=admin.endpoint, log=log, directory=tmp_path, cluster_id="c1")
         unused: Any = None
         assert (
-            ActionExecutor(context, authorities=unused, spare=list, cloning=unused, kill=unused).executed() == written
+            ActionExecutor(context, authorities=unused, spare=list, cloning=unused, kill=unused).executed()[0]
+            == written
         )
     found_group(db2)
     assert values(db2) == [1]
