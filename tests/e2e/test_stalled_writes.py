@@ -10,7 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 import pytest
 
+from raftctl.controller.mysqld.observer import PROBE_SECONDS
 from raftctl.mysql.client import connect
+from raftctl.mysql.errors import StatementTimeout
 from raftctl.planner.stalls import STALL_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.dba_files import OptionFile
@@ -204,23 +206,11 @@ def test_a_saturated_thread_pool_causes_no_failover(distribution):
     with start_stage(settings=CALM, mysql_options=(OptionFile(f"[mysqld]\n{pool}"),)) as stage:
         before = stage.wait_healthy()
         assert sql(stage, before.primary, "SELECT @@thread_handling") == (("loaded-dynamically",),)
-        sessions = [connect(stage.endpoint(before.primary), connect_timeout=30, timeout=120) for _ in range(13)]
-        running = "SELECT ID FROM performance_schema.processlist WHERE INFO LIKE 'SELECT /*%'"
-        busy = "SELECT /*+ MAX_EXECUTION_TIME(3000) */ BENCHMARK(10000000000, SHA2('x', 512))"
-        with root(stage, before.primary) as dba, ThreadPoolExecutor(len(sessions)) as clients:  # root bypasses the pool
-            dba.cursor().execute(
-                "SET GLOBAL thread_pool_max_active_query_threads = 1, GLOBAL thread_pool_stall_limit = 600"
-            )
-            dba.cursor().execute("SET GLOBAL thread_pool_query_threads_per_group = 1")
-            for conn in sessions[1:]:
-                clients.submit(conn.execute, busy)
-            wait_until(lambda: dba.cursor().execute(running), what="they fill the pool", timeout=30)
-            queued = clients.submit(lambda: [sessions[0].execute("DO SLEEP(0.1)") for _ in range(20)])
-            try:
-                stays(stage, before, without=["mysqld-unresponsive"])
-                assert not queued.done(), "a probe would have queued like this client"
-            finally:
-                dba.cursor().execute(
-                    "SET GLOBAL thread_pool_max_active_query_threads = 0, GLOBAL thread_pool_stall_limit = DEFAULT"
-                )
-        assert stage.wait_healthy().epoch == before.epoch
+        with connect(stage.endpoint(before.primary), connect_timeout=30) as client:
+            limits = "thread_pool_query_threads_per_group = 1, GLOBAL thread_pool_max_active_query_threads = 1"
+            busy = "SELECT /*+ MAX_EXECUTION_TIME(60000) */ BENCHMARK(10000000000, SHA2('x', 512))"
+            in_background(stage, before.primary, f"SET GLOBAL thread_pool_stall_limit = 600, GLOBAL {limits}", busy)
+            stage.wait(lambda s: "path-fails" in codes(s, before.primary), "new sessions queue")
+            stays(stage, before, without=["mysqld-unresponsive"])
+            with pytest.raises(StatementTimeout):  # as a probe at this port would
+                client.execute("DO 1", timeout=PROBE_SECONDS)

@@ -15,6 +15,7 @@ from typing import Final
 from raftctl.client.api import split_address
 from raftctl.cluster.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MemberReport, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
@@ -101,8 +102,11 @@ class Rehearsals:
     def _is_due(self, source: str) -> bool:
         now, at = self._context.clock(), self._tried_at.get(source, float("-inf"))
         pause = ASKED_SECONDS if self._asked_at > at else ROUND_SECONDS
-        if source in self._failing_since:  # MySQL blocks a host after many broken handshakes, so slow down
-            pause = min(pause, (now - self._failing_since[source]) / 10)
+        if source in self._failing_since:
+            seconds, failure = now - self._failing_since[source], self.failed.get(source)
+            # A login without an answer may go on waiting in mysqld, and MySQL blocks a host after many of them.
+            is_unanswered = failure is not None and failure.lasts and failure.code in CLIENT_ERRORS
+            pause = min(ROUND_SECONDS, seconds / 2) if is_unanswered else min(pause, seconds / 10)
         return now - at >= pause
 
     def _note(self, results: dict[str, MySQLError | None], sources: list[str]) -> None:
