@@ -15,6 +15,7 @@ from typing import Protocol
 import msgspec
 
 from raftctl.cluster.accepted_loss import accepts_rebuild, rebuild_acceptance
+from raftctl.cluster.advice import START_AFRESH
 from raftctl.cluster.commands import (
     AddMember,
     Admit,
@@ -406,7 +407,11 @@ def _silent(state: ClusterState, view: ClusterView, name: str) -> Refusal | None
         )
     if view.up(state, name) is None and not _is_rebuilding(view, name):
         stall = disk_stall(view.report(state, name))
-        hint = "check that disk" if stall else "start it, or read its error log"
+        hint = (
+            "check that disk"
+            if stall
+            else f"start it, or read its error log{START_AFRESH if name != state.primary else ''}"
+        )
         return Refusal(Reason.MYSQLD_DOWN, stall or f"mysqld of {name} does not answer", name, hint)
     return None
 
