@@ -218,16 +218,14 @@ class Memory:
         seen, self.went_backwards = probe.observation, ""
         if known.incomplete or known.unverified:
             self.high_water.replaced(state)
-        elif seen is not None and (
-            known.confirmed or self.high_water.held != Held()
-        ):  # no mark begins in a replayed log
+        elif seen is not None and (known.confirmed or self.high_water.held != Held()):
+            # A first mark waits for a confirmed log: in a replayed one, past promotions would look new.
             self.went_backwards = self.high_water.note(state, self._me, probe.session, seen, now)
         own = known.failed_paths.get(self._me)
         if not (own and own.lasts and own.code == BROKEN_RELAY_LOG):
             self._replaces_relay_log = False
-        elif (
-            not self._replaces_relay_log and state.primary and receives(state, self.report)
-        ):  # so it catches up at once
+        elif not self._replaces_relay_log and state.primary and receives(state, self.report):
+            # Only while it can catch up at once. Without a primary, its applier can still read the deleted files.
             self._replaces_relay_log = True
             self.high_water.lost_files()
             self.went_backwards = own.text
