@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.errors import MySQLError
 from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
 from raftctl.mysql.client import Connection, Row
 from raftctl.mysql.users import ADMIN_USER
@@ -43,10 +44,13 @@ def lock_holders(conn: Connection) -> str:
     return str(conn.scalar(_LOCK_HOLDERS) or "")
 
 
-def write_to_innodb(conn: Connection) -> None:
+def write_to_innodb(conn: Connection, *, in_group: bool) -> None:
     """Write a row that waits for InnoDB as a client's does, for example for room in the redo log. Raises MySQLError.
 
     A temporary table needs no lock and no GTID, and works on a read-only server. After an error, end the session."""
+    # A group checks only the writes that are logged.
+    if in_group and (found := conn.scalar("SELECT @@GLOBAL.binlog_format")) != "ROW":
+        raise MySQLError(f"binlog_format is {found}, and a group accepts only ROW")
     conn.execute("SET SESSION sql_log_bin = 0, SESSION transaction_read_only = DEFAULT")
     conn.execute("CREATE TEMPORARY TABLE mysql.raftctl_test (id INT PRIMARY KEY) ENGINE = InnoDB")
     conn.execute("INSERT INTO mysql.raftctl_test VALUES (1)")

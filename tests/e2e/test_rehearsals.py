@@ -6,6 +6,7 @@ import pytest
 
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import UNLOGGED, codes, holding, roles, sql
+from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
@@ -97,3 +98,12 @@ def test_the_advice_for_a_deleted_binary_log_works(either, distribution):
     with either.writing() as writer:
         either.make_primary(first)
     either.verify(writer)
+
+
+def test_a_member_whose_group_would_refuse_its_writes_is_named(distribution):
+    with start_stage(settings=("engine=group", *CALM)) as stage:
+        _, (first, _) = roles(stage)
+        sql(stage, first, "SET GLOBAL binlog_format = STATEMENT")
+        assert stage.wait(lambda s: "path-fails" in codes(s, first), "a warning").health == "degraded"
+        sql(stage, first, "SET GLOBAL binlog_format = ROW")
+        stage.wait_healthy()

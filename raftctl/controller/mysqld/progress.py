@@ -13,6 +13,7 @@ from typing import Final
 from raftctl.cluster.facts import STALLED_SECONDS, PathFailure
 from raftctl.cluster.fitness import Violated
 from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import in_own_thread, rest
 from raftctl.errors import MySQLError
@@ -133,7 +134,7 @@ class ProgressWatch:
         except MySQLError:
             return ""
         try:
-            progress.write_to_innodb(conn)
+            progress.write_to_innodb(conn, in_group=self._context.log.state.engine is Engine.GROUP)
         except MySQLError as error:
             self.notices = (_UNTESTED,) if isinstance(error, AccessDenied) else ()
             is_refused = conn.is_open and not self.notices

@@ -9,7 +9,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftctl.errors import MySQLError
+from raftctl.hosts.services import Unit
 from raftctl.mysql.client import Connection
+from raftctl.mysql.errors import ServerGone
 from tests.chaos.administrator.scene import Kind, Refused, Scene
 
 PREFIX: Final = "variable:"
@@ -122,8 +124,10 @@ def _restore(scene: Scene, member: str, name: str, before: str) -> None:
     """Set the earlier value, unless a restart or the controller has set another since: the role may have changed."""
     try:
         conn = scene.root(member)
-    except MySQLError:
+    except MySQLError as error:
         (scene.stage.data_directory(member) / "mysqld-auto.cnf").unlink(missing_ok=True)  # it may prevent the start
+        if not isinstance(error, ServerGone):  # the person has locked themselves out
+            scene.restart(member, Unit.MYSQLD)
         raise
     with conn:
         user = conn.scalar(f"SELECT SET_USER FROM performance_schema.variables_info WHERE VARIABLE_NAME = '{name}'")
