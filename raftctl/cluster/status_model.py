@@ -159,7 +159,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `restart_pending`: the settings that mysqld gets only at its next start.
     `delay_seconds`: a replica's SOURCE_DELAY.
     `kept`: what raftctl has copied on this host before it erased the original.
-    `still_seconds`: how long this mysqld has neither changed its state, nor received, applied or copied anything."""
+    `still_seconds`: how long this mysqld has neither reached a new state, nor applied or copied anything."""
 
     address: str
     version: str | None = None

@@ -1,7 +1,7 @@
 """Ask a server for its binary log as a replica does, and hang up at the first event (rule R17).
 
 By then the server has checked the account, that it still has every transaction that the replica lacks, and that it
-can read that file. The request does no harm:
+can open the first file to send. The request does no harm:
 - It has no server UUID and the server id 0, so the server ends no other dump thread.
 - It does not ask for semi-sync, so it acknowledges nothing.
 - It names no heartbeat period. The server then answers at the first event that it skips, and stops when it finds the

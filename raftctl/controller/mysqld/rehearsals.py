@@ -89,7 +89,7 @@ class Rehearsals:
                 self._on_change()
 
     def _sources(self, state: ClusterState) -> list[str]:
-        """Return the members to try. One that is down, joining or locked out has a problem of its own."""
+        """Return the members to try. A source that is down or joining has a problem of its own."""
         me = self._context.me
         if me not in state.members or me in state.locked:
             return []
