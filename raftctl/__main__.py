@@ -16,7 +16,7 @@ from raftctl.migrations.old_names import CONTROLLER_COMMANDS
 def main() -> None:
     match sys.argv[1:]:
         case ["controller", given, "--config", config] if (name := CONTROLLER_COMMANDS.get(given, given)) in PROGRAMS:
-            from raftctl.cli.edge import run_and_exit
+            from raftctl.cli.exit_codes import run_and_exit
 
             run_and_exit(lambda: PROGRAMS[name](Path(config)))
         case _:

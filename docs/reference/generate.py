@@ -17,7 +17,6 @@ from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import SemiSync
 from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
 from raftctl.cluster.state import Engine, Member, MemberRole
-from raftctl.cluster.status import build_status
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
 from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
@@ -25,6 +24,7 @@ from raftctl.monitoring.failovers import Failover, Failovers
 from raftctl.mysql.requirements.row import Requirement
 from raftctl.mysql.requirements.table import sections
 from raftctl.mysql.server_config import member_settings, render
+from raftctl.status.build import build_status
 
 HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parent.parent

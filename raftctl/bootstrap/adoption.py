@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap import formation, give_back, undo, vip_on_host
-from raftctl.bootstrap.change_over import change_over, connected
+from raftctl.bootstrap import formation, original_settings, undo, vip_on_host
+from raftctl.bootstrap.errant_repair import announce_harmless
 from raftctl.bootstrap.existing_group import ExistingGroup
-from raftctl.bootstrap.harmless import announce_harmless
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.primary import FirstPrimary
+from raftctl.bootstrap.read_only_window import change_over, connected
 from raftctl.bootstrap.seed import attach, catch_up, prove_login, seed, trusted_source
 from raftctl.bootstrap.server_change import SAFE, ServerChange
 from raftctl.bootstrap.set_up import install, remove_old_controller, start, start_units
@@ -29,11 +29,11 @@ from raftctl.cluster.state import Engine, MemberRole, Phase
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
-from raftctl.mysql import by_hand
 from raftctl.mysql.accounts import is_own, replication_user
-from raftctl.mysql.errors import LockWaitTimeout
-from raftctl.mysql.group import GroupAccount, take_over
-from raftctl.mysql.replication import Source
+from raftctl.mysql.connection.errors import LockWaitTimeout
+from raftctl.mysql.group.plugin import GroupAccount, take_over
+from raftctl.mysql.replication import existing_setup
+from raftctl.mysql.replication.replica import Source
 from raftctl.secret import Secret
 
 _REACH_SECONDS: Final = 20.0  # a running controller reaches its mysqld and its peers within seconds
@@ -140,7 +140,7 @@ class Adoption:
                 remove_old_controller(plan.host, runs=False)
             if server := self._servers.get(plan.host.name):
                 server.begin()
-                give_back.record(server.plan, self._primary.before)
+                original_settings.record(server.plan, self._primary.before)
             install(plan, self._cluster, self._secrets, self._admin_password, progress=self._progress)
 
         waiting.on_all(work, self._plans)
@@ -182,8 +182,8 @@ class Adoption:
             primary.restart()
             for server in self._replicas:  # they would wait for their SOURCE_CONNECT_RETRY
                 with server.connect() as conn:
-                    by_hand.pause_receiver(conn)
-                    by_hand.resume_replication(conn, server.before)
+                    existing_setup.pause_receiver(conn)
+                    existing_setup.resume_replication(conn, server.before)
         for server in self._replicas:
             self._wait_for_acknowledgements(server)
         self._require_followers()
@@ -202,7 +202,7 @@ class Adoption:
 
         def problem() -> str | None:
             with server.connect() as replica, self._primary.connect() as source:
-                state, clients = by_hand.read_state(replica), by_hand.read_state(source).semi_sync_clients
+                state, clients = existing_setup.read_state(replica), existing_setup.read_state(source).semi_sync_clients
             is_back = state.acknowledges and state.receiver == "ON"
             return None if is_back and clients >= self._primary.before.semi_sync_clients else "see SHOW REPLICA STATUS"
 
@@ -306,9 +306,9 @@ class Adoption:
         def while_read_only() -> None:
             change_over(connections, primary, self._replicas, logins=logins)
             # A commit that is under way when the wait point changes would wait at neither.
-            by_hand.set_variables(connections[primary], SAFE)
+            existing_setup.set_variables(connections[primary], SAFE)
             if self._cluster.engine is Engine.GROUP:  # the replicas stop acknowledging when they join the group
-                by_hand.set_variables(connections[primary], {by_hand.SOURCE_SWITCH: "OFF"})
+                existing_setup.set_variables(connections[primary], {existing_setup.SOURCE_SWITCH: "OFF"})
             self._may_be_formed = True
             for server in self._servers.values():
                 server.is_redirected = True

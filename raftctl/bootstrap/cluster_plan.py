@@ -13,7 +13,7 @@ from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_ser
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import RefusedError
 from raftctl.inventory.model import ClusterInventory, data_names
-from raftctl.mysql.by_hand import RunState
+from raftctl.mysql.replication.existing_setup import RunState
 from raftctl.mysql.server_config import When
 
 

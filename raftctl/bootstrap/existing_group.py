@@ -15,7 +15,7 @@ from raftctl.cluster.state import Member, MemberRole, Settings
 from raftctl.errors import RefusedError
 from raftctl.inventory.group_settings import CHANGEABLE, with_kept
 from raftctl.inventory.model import ClusterInventory, InventoryHost
-from raftctl.mysql.server_facts import ServerFacts
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.planner.group.settings import WEIGHT
 
 

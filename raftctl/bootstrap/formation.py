@@ -17,21 +17,21 @@ from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
-from raftctl.cluster.status import build_status
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.controller.mysqld.executor import accounts_marks, login_mark
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql import variables
 from raftctl.mysql.accounts import keep_accounts, remote_users, replication_user, restricts_sessions
-from raftctl.mysql.client import Connection, Endpoint
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.replication import has_channels, reset_binary_logs
-from raftctl.planner.outlook import outlook_of_answers
+from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
+from raftctl.planner.fault_tolerance import outlook_of_answers
+from raftctl.status.build import build_status
+from raftctl.status.model import ClusterStatus, IssueCode
 
 _API_SECONDS: Final = 2.0
 _READ_ONLY_SECONDS: Final = 10.0

@@ -12,7 +12,7 @@ from raftctl.bootstrap.checks.reachability import check_reachability
 from raftctl.bootstrap.checks.startup import startup_error
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
-from raftctl.bootstrap.harmless import find_harmless, harmless_among
+from raftctl.bootstrap.errant_repair import find_harmless, harmless_among
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
@@ -21,8 +21,8 @@ from raftctl.cluster.state import Engine
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
-from raftctl.mysql.client import Endpoint
-from raftctl.mysql.variables import gtid_executed
+from raftctl.mysql.connection.client import Endpoint
+from raftctl.mysql.connection.variables import gtid_executed
 
 
 def find_primary(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets) -> FirstPrimary:

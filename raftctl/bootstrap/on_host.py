@@ -15,7 +15,7 @@ from raftctl.hosts import base, held_process, local_services, services, supervis
 from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql import admin_port
+from raftctl.mysql.connection import admin_port
 
 COMMAND_SECONDS: Final = 30.0
 # Each of these imports only the standard library and those before it.
@@ -38,7 +38,7 @@ for name, source in json.load(sys.stdin).items():
 from raftctl.errors import HostError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local_services import local_services
-from raftctl.mysql.admin_port import mysqld_listens
+from raftctl.mysql.connection.admin_port import mysqld_listens
 supervisor, unit, socket, state, port, seconds = sys.argv[1:]
 services = local_services(socket_path=supervisor, mysqld_unit=unit)
 try:

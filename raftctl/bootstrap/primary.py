@@ -15,8 +15,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import RefusedError
 from raftctl.inventory.model import InventoryHost
-from raftctl.mysql.harmless import empty_transactions_command
-from raftctl.mysql.server_facts import ServerFacts
+from raftctl.mysql.binlog.row_changes import empty_transactions_command
+from raftctl.mysql.observe.server_facts import ServerFacts
 
 
 class PrimaryRefusal(enum.StrEnum):

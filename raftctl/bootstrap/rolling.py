@@ -16,8 +16,8 @@ from raftctl.client.api import ApiClient
 from raftctl.client.waiting import poll, wait_for_member
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member, Phase
-from raftctl.cluster.status_model import ClusterStatus, Health, IssueCode
 from raftctl.errors import RaftctlError
+from raftctl.status.model import ClusterStatus, Health, IssueCode
 
 _SETTLE_SECONDS: Final = 10.0
 _SILENT: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.NO_LEADER_CONTACT)

@@ -50,12 +50,12 @@ from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.server_config import When
+from raftctl.status.model import ClusterStatus
 
 TIMEOUT_SECONDS = 120.0
 MYSQLD_START_SECONDS = 20.0

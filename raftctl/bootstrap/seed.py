@@ -17,16 +17,17 @@ from raftctl.hosts.reach import services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.config import Secrets
-from raftctl.mysql import by_hand, replication
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.certificates import read_certificate
-from raftctl.mysql.client import Connection, Endpoint
-from raftctl.mysql.clone import AfterClone, CloneProgress, clone_from, clone_progress
+from raftctl.mysql.connection.certificates import read_certificate
+from raftctl.mysql.connection.client import Connection, Endpoint
+from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.erasing import clear
-from raftctl.mysql.observe import observe
-from raftctl.mysql.relay_log import UNSYNCED_EVENTS
-from raftctl.mysql.replication import Source, stop_replica
-from raftctl.mysql.variables import gtid_executed
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication import existing_setup
+from raftctl.mysql.replication import replica as replication
+from raftctl.mysql.replication.clone import AfterClone, CloneProgress, clone_from, clone_progress
+from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
+from raftctl.mysql.replication.replica import Source, stop_replica
 
 CLONE_SECONDS_MAX: Final = 24 * 3600.0  # enough for 500 GB at 6 MB/s
 RESTART_SECONDS_MAX: Final = 600.0  # mysqld opens the copied tablespaces and recovers
@@ -123,7 +124,7 @@ def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progres
     if last.state != "Completed":
         raise RaftctlError(f"{host.name}: CLONE from {donor.name} {last.state.lower()}", causes=[last.error], hint=hint)
     with log_in(endpoint) as conn:  # it has started with sync_relay_log = 1, and could not catch up with a busy donor
-        by_hand.set_variables(conn, {"sync_relay_log": str(UNSYNCED_EVENTS)})
+        existing_setup.set_variables(conn, {"sync_relay_log": str(UNSYNCED_EVENTS)})
 
 
 def _result(endpoint: Endpoint) -> CloneProgress | str:

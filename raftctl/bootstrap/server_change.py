@@ -9,8 +9,8 @@ from functools import partial
 from typing import Final
 
 from raftctl.bootstrap.checks.startup import printed_options, replace_file
+from raftctl.bootstrap.errant_repair import harmless_among
 from raftctl.bootstrap.formation import refuse_writes
-from raftctl.bootstrap.harmless import harmless_among
 from raftctl.bootstrap.install.mysqld_options import overridden
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in
@@ -18,11 +18,11 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit, pause
-from raftctl.mysql import by_hand
-from raftctl.mysql.client import Connection, Endpoint
-from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.connection.client import Connection, Endpoint
+from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
-from raftctl.mysql.observe import observe
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.server_config import When
 from raftctl.mysql.write_gate import WriteGate, write_gate
 
@@ -60,7 +60,7 @@ class ServerChange:
         self._has_stepped_back = False
         self._registered: frozenset[str] = frozenset()
         self._accounts: frozenset[tuple[str, str]] = frozenset()
-        self._source: by_hand.SourceOptions | None = None
+        self._source: existing_setup.SourceOptions | None = None
 
     def connect(self) -> Connection:
         return log_in(self._login)
@@ -84,9 +84,9 @@ class ServerChange:
     def begin(self) -> None:
         """Remember what `put_back` needs. Call it before anything changes the server."""
         with self.connect() as conn:
-            self._registered = by_hand.registered_plugins(conn)
-            self._accounts = by_hand.own_accounts(conn)
-            self._source = by_hand.read_source(conn)
+            self._registered = existing_setup.registered_plugins(conn)
+            self._accounts = existing_setup.own_accounts(conn)
+            self._source = existing_setup.read_source(conn)
         self._is_touched = True
 
     # --- forward ---------------------------------------------------------------------------------------
@@ -95,8 +95,10 @@ class ServerChange:
         """Make only those changes of the plan that a CLONE from this server needs."""
         self._is_donor = True
         with self.connect() as conn:
-            by_hand.set_plugins(conn, by_hand.loaded_plugins(conn) | {"clone"}, registered=self._registered)
-            by_hand.set_variables(
+            existing_setup.set_plugins(
+                conn, existing_setup.loaded_plugins(conn) | {"clone"}, registered=self._registered
+            )
+            existing_setup.set_variables(
                 conn, {name: new for name, new in self.plan.online.items() if name == "max_allowed_packet"}
             )
 
@@ -122,15 +124,15 @@ class ServerChange:
                 hint="check that mysqld's user can read this file: `mysqld --print-defaults` must show its options",
             )
         with self.connect() as conn:
-            by_hand.unpersist(conn, plan.unpersist)
+            existing_setup.unpersist(conn, plan.unpersist)
             if not plan.restart:
-                by_hand.set_variables(conn, plan.online)
+                existing_setup.set_variables(conn, plan.online)
             if not plan.restart and not plan.replaces_plugins:
-                by_hand.set_plugins(conn, plan.plugins, registered=self._registered)
+                existing_setup.set_plugins(conn, plan.plugins, registered=self._registered)
             elif is_idle and plan.replaces_plugins:
-                by_hand.pause_receiver(conn)
+                existing_setup.pause_receiver(conn)
                 self.replace_plugins(conn)
-                by_hand.resume_replication(conn, self.before)
+                existing_setup.resume_replication(conn, self.before)
 
     def close(self, conn: Connection, *, timeout: float) -> None:
         """Make the server read-only. Afterwards no commit waits."""
@@ -142,7 +144,7 @@ class ServerChange:
         with self.connect() as conn:
             self.close(conn, timeout=timeout)
             self._has_stepped_back = True
-            by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF", **SAFE})
+            existing_setup.set_variables(conn, {existing_setup.SOURCE_SWITCH: "OFF", **SAFE})
 
     def replace_plugins(self, conn: Connection, *, back: bool = False) -> None:
         """Change over between the generations of the semi-sync plugins, and keep their values.
@@ -150,11 +152,13 @@ class ServerChange:
         The receivers of this server and of its replicas must be stopped, and no commit may be waiting."""
         if self.plan.replaces_plugins:
             # What the DBA has installed with INSTALL PLUGIN stays installed without raftctl, under its new name.
-            renamed = {by_hand.CURRENT_NAMES.get(name, name) for name in self._registered}
+            renamed = {existing_setup.CURRENT_NAMES.get(name, name) for name in self._registered}
             wanted = self.before.plugins if back else self.plan.plugins
             registered = self._registered | renamed
-            by_hand.set_plugins(conn, wanted, registered=registered, is_primary=self._was_primary, gate=self._gate)
-            by_hand.set_variables(conn, self._of_replication(exactly=back))
+            existing_setup.set_plugins(
+                conn, wanted, registered=registered, is_primary=self._was_primary, gate=self._gate
+            )
+            existing_setup.set_variables(conn, self._of_replication(exactly=back))
 
     def restart(self, *, is_managed: bool = False) -> None:
         """Restart mysqld, which must have no waiting commits. It replicates as before, but stays read-only.
@@ -163,13 +167,13 @@ class ServerChange:
         self._progress(f"{self.host.name}: restarting mysqld")
         if self.plan.replaces_plugins:  # mysqld cannot start with both generations
             with self.connect() as conn:
-                by_hand.pause_receiver(conn)
+                existing_setup.pause_receiver(conn)
                 self.replace_plugins(conn)
         self.is_switched = True
         with self._restarted() as conn:
-            now = by_hand.read_state(conn).variables
+            now = existing_setup.read_state(conn).variables
             wrong = [change.name for change in self.plan.needs_restart if now[change.name] == change.old]
-            if wrong or not self.plan.plugins <= by_hand.loaded_plugins(conn):
+            if wrong or not self.plan.plugins <= existing_setup.loaded_plugins(conn):
                 raise RefusedError(
                     f"{self.host.name}: after its restart, mysqld lacks {', '.join(wrong) or 'a plugin'}",
                     reason="settings-overridden",
@@ -178,15 +182,15 @@ class ServerChange:
             written = {setting.variable for setting in self.plan.settings}
             self._set_again(conn, self.before.dynamic - written - {*NEVER_PERSISTED})
             if not is_managed:
-                by_hand.set_variables(conn, self._of_replication())
-                by_hand.resume_replication(conn, self.before)
+                existing_setup.set_variables(conn, self._of_replication())
+                existing_setup.resume_replication(conn, self.before)
 
     def _of_replication(self, *, exactly: bool = False) -> dict[str, str]:
         """The values that the controller manages later, as the DBA had them."""
         values = self.before.semi_sync | {"sync_relay_log": self.before.variables["sync_relay_log"]}
         is_leaf = self.before.is_on("read_only") and not self.before.semi_sync_clients
         if not exactly and (is_leaf or self._has_stepped_back):
-            values[by_hand.SOURCE_SWITCH] = "OFF"  # its applier would wait for the timeout
+            values[existing_setup.SOURCE_SWITCH] = "OFF"  # its applier would wait for the timeout
         return values
 
     def _set_again(self, conn: Connection, names: frozenset[str]) -> None:
@@ -194,7 +198,7 @@ class ServerChange:
         for name in sorted(name for name in names if not name.startswith("gtid_")):
             if len(value := self.before.variables.get(name, "")) < _SHOWN_LENGTH_MAX:
                 try:
-                    by_hand.set_variables(conn, {name: value})
+                    existing_setup.set_variables(conn, {name: value})
                 except MySQLError as error:
                     self._progress(f"{self.host.name}: {name} is back at its configured value: {error}")
 
@@ -266,7 +270,7 @@ class ServerChange:
         if self.is_down:
             with self._restarted() as conn:
                 closed = {name: "ON" for name in ("read_only", "super_read_only") if self.before.is_on(name)}
-                by_hand.set_variables(conn, closed)
+                existing_setup.set_variables(conn, closed)
                 self._set_again(conn, self.before.dynamic - {*NEVER_PERSISTED})
 
     def put_values_back(self) -> None:
@@ -275,7 +279,7 @@ class ServerChange:
             was = {change.name: change.old for change in reversed(self.plan.changes) if change.when is When.ONLINE}
             rest = {name: value for name, value in self._of_replication().items() if not name.endswith("_enabled")}
             with self.connect() as conn:
-                by_hand.set_variables(conn, was | rest)
+                existing_setup.set_variables(conn, was | rest)
 
     def put_replication_back(self) -> None:
         """Restore source, semi-sync and threads. On a primary, this can release commits without acknowledgement."""
@@ -283,18 +287,18 @@ class ServerChange:
             return
         with self.connect() as conn:
             if self.is_copy:
-                by_hand.set_source(conn, None)
+                existing_setup.set_source(conn, None)
                 return
             # Without `_source`, an existing source is recorded in a file.
             if self.is_redirected and (self._source is not None or not self.before.has_source):
-                by_hand.set_source(conn, self._source)
-            off = {by_hand.SOURCE_SWITCH: "OFF", "rpl_semi_sync_replica_enabled": "OFF"}
+                existing_setup.set_source(conn, self._source)
+            off = {existing_setup.SOURCE_SWITCH: "OFF", "rpl_semi_sync_replica_enabled": "OFF"}
             if self.is_redirected and self._fell_back():  # commits that wait under raftctl's timeout would never end
-                by_hand.set_variables(conn, {by_hand.SOURCE_SWITCH: "OFF"})
-            by_hand.set_variables(conn, off | self._of_replication(exactly=True))
-            if by_hand.read_state(conn).acknowledges != self.before.acknowledges:
-                by_hand.pause_receiver(conn)  # it reads the setting when it connects
-            by_hand.resume_replication(conn, self.before)
+                existing_setup.set_variables(conn, {existing_setup.SOURCE_SWITCH: "OFF"})
+            existing_setup.set_variables(conn, off | self._of_replication(exactly=True))
+            if existing_setup.read_state(conn).acknowledges != self.before.acknowledges:
+                existing_setup.pause_receiver(conn)  # it reads the setting when it connects
+            existing_setup.resume_replication(conn, self.before)
 
     def _fell_back(self) -> bool:
         """Whether the DBA's semi-sync lacked replicas, and gave up waiting for them."""
@@ -308,14 +312,14 @@ class ServerChange:
         if not self._is_touched or self.is_copy or not self.plan.replaces_plugins:
             return False
         with self.connect() as conn:
-            return not self.before.plugins <= by_hand.loaded_plugins(conn)
+            return not self.before.plugins <= existing_setup.loaded_plugins(conn)
 
     def reopen(self) -> None:
         """Restore read_only and offline_mode, if bootstrap may have changed them."""
         if self.is_switched and not self.is_copy:
             with self.connect() as conn:
                 names = ("super_read_only", "read_only", "offline_mode")
-                by_hand.set_variables(conn, {name: self.before.variables[name] for name in names})
+                existing_setup.set_variables(conn, {name: self.before.variables[name] for name in names})
 
     def tidy_up(self) -> None:
         """Restore the DBA's files and persisted values, and remove raftctl's accounts and plugins."""
@@ -325,10 +329,10 @@ class ServerChange:
         if has_own_plugins:  # the files must name the plugins that mysqld has
             self._restore_files(lambda file: file.path != self.plan.option_file)
         with self.connect() as conn:
-            by_hand.persist(conn, {name: self.before.persisted[name] for name in self.plan.unpersist})
-            despite_brief_locks(self._login, partial(by_hand.drop_own_accounts, but=self._accounts))
+            existing_setup.persist(conn, {name: self.before.persisted[name] for name in self.plan.unpersist})
+            despite_brief_locks(self._login, partial(existing_setup.drop_own_accounts, but=self._accounts))
             if has_own_plugins:
-                by_hand.set_plugins(conn, self.before.plugins, registered=self._registered)
+                existing_setup.set_plugins(conn, self.before.plugins, registered=self._registered)
 
     def _restore_files(self, is_due: Callable[[FileChange], bool]) -> None:
         for file in filter(is_due, self._written):

@@ -16,12 +16,12 @@ from raftctl.bootstrap.install import mysqld_options
 from raftctl.bootstrap.install.mysqld_options import is_own, same
 from raftctl.cluster.state import Engine
 from raftctl.inventory.model import InventoryHost
-from raftctl.mysql.by_hand import CURRENT_NAMES, FORMER_PLUGINS, RunState
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.profile import profile_for
+from raftctl.mysql.replication.existing_setup import CURRENT_NAMES, FORMER_PLUGINS, RunState
 from raftctl.mysql.server_config import Setting, When, member_settings
-from raftctl.mysql.version import ServerVersion
 
 RESTARTS: Final = (When.RESTART_LATER, When.RESTART_REPLICA, When.RESTART)
 _SWITCHED: Final = frozenset(

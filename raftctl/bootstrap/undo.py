@@ -6,13 +6,13 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from raftctl.bootstrap.change_over import change_over, connected
 from raftctl.bootstrap.host_plan import HostPlan
+from raftctl.bootstrap.read_only_window import change_over, connected
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.set_up import start_units, stop_units, uninstall
 from raftctl.client.waiting import on_all, poll
 from raftctl.errors import RaftctlError
-from raftctl.mysql import by_hand
+from raftctl.mysql.replication import existing_setup
 
 T = TypeVar("T")
 
@@ -85,9 +85,9 @@ def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> No
 
 
 def _state(server: ServerChange) -> str:
-    def read() -> by_hand.RunState | str:
+    def read() -> existing_setup.RunState | str:
         with server.connect() as conn:
-            found = by_hand.read_state(conn)
+            found = existing_setup.read_state(conn)
         return "connecting" if found.receiver == "CONNECTING" else found
 
     name = server.host.name

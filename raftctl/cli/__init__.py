@@ -1,1 +1,1 @@
-"""The command line: one file per command. `render` does all terminal output."""
+"""The command line."""

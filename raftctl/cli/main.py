@@ -13,24 +13,24 @@ from typing import Annotated, Any
 import typer
 
 from raftctl import __version__
-from raftctl.cli import config, controller, generate, member, notify, rotate
 from raftctl.cli.app import App, Group
-from raftctl.cli.bootstrap import bootstrap
-from raftctl.cli.change_primary import failover, switchover
-from raftctl.cli.check import CheckCommand, check, unknown
-from raftctl.cli.doctor import doctor
-from raftctl.cli.edge import run_and_exit
-from raftctl.cli.explain import explain
-from raftctl.cli.force_members import force_members
-from raftctl.cli.history import history
-from raftctl.cli.inventory import inventory
-from raftctl.cli.logs import logs
+from raftctl.cli.commands import config, controller, generate, member, notify, rotate
+from raftctl.cli.commands.bootstrap import bootstrap
+from raftctl.cli.commands.change_primary import failover, switchover
+from raftctl.cli.commands.check import CheckCommand, check, unknown
+from raftctl.cli.commands.doctor import doctor
+from raftctl.cli.commands.explain import explain
+from raftctl.cli.commands.force_members import force_members
+from raftctl.cli.commands.history import history
+from raftctl.cli.commands.inventory import inventory
+from raftctl.cli.commands.logs import logs
+from raftctl.cli.commands.pause import pause, resume
+from raftctl.cli.commands.playbooks import playbooks
+from raftctl.cli.commands.restart import restart
+from raftctl.cli.commands.status import status
+from raftctl.cli.commands.web import web
+from raftctl.cli.exit_codes import run_and_exit
 from raftctl.cli.options import CommandLineError, Options, with_options
-from raftctl.cli.pause import pause, resume
-from raftctl.cli.playbooks import playbooks
-from raftctl.cli.restart import restart
-from raftctl.cli.status import status
-from raftctl.cli.web import web
 from raftctl.errors import RaftctlError, UsageError
 
 BEGIN = """\
@@ -135,7 +135,7 @@ for name, group in ((name, module.app) for name, module in _GROUPS.items()):
     app.add_typer(group, name=name)
 app.add_typer(controller.app, name="controller", hidden=True)
 if find_spec("raftctl.sandbox"):  # missing on hosts: `bootstrap` does not copy it
-    from raftctl.cli import sandbox
+    from raftctl.cli.commands import sandbox
 
     app.add_typer(sandbox.app, name="sandbox")
 

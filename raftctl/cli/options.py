@@ -22,10 +22,10 @@ from typing import Annotated, Any, get_args
 
 import typer
 
-from raftctl.cli import advised, render
 from raftctl.cli.app import COMMON
 from raftctl.cli.completion import clusters
 from raftctl.cli.output import Output
+from raftctl.cli.views import advised, render
 from raftctl.client.selection import Selection, Via
 
 CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its module depends on the typer version

@@ -21,12 +21,12 @@ from raftctl.client.known_servers import known_servers, with_known_ports
 from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters, require_operator
 from raftctl.client.selection import Selection, Via
 from raftctl.cluster.facts import MemberFacts, Outlook
-from raftctl.cluster.issues import NOT_ASKED
 from raftctl.cluster.state import ClusterState, Member, MemberRole, ServerCertificate
-from raftctl.cluster.status import Answer, DirectAnswer, build_status
-from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode, MemberRow
 from raftctl.errors import NoQuorumError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType
+from raftctl.status.build import Answer, DirectAnswer, build_status
+from raftctl.status.issues import NOT_ASKED
+from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode, MemberRow
 
 _ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, members only in the Raft log, mysqlds
 MEMBER_SECONDS = 1.0  # for each round, unless --timeout says otherwise
@@ -285,7 +285,9 @@ def open_if_possible(
 
 
 def _foresee(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
-    from raftctl.planner.outlook import outlook_of_answers  # slow to import, and a healthy cluster does not need it
+    from raftctl.planner.fault_tolerance import (
+        outlook_of_answers,  # slow to import, and a healthy cluster does not need it
+    )
 
     return outlook_of_answers(state, facts, voters)
 

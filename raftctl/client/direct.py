@@ -15,11 +15,11 @@ from raftctl.cluster.state import Member, ServerCertificate
 from raftctl.errors import HostError, MySQLError, UsageError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets, load_secrets
-from raftctl.mysql.certificates import expect
-from raftctl.mysql.client import Endpoint, connect
-from raftctl.mysql.errors import OfflineMode, UnknownServer
-from raftctl.mysql.observe import observe
-from raftctl.mysql.readers import identify
+from raftctl.mysql.connection.certificates import expect
+from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.connection.errors import OfflineMode, UnknownServer
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.observe.readers import identify
 from raftctl.mysql.users import READER_USER
 
 _OTHER_WAY: Final = "To query MySQL, use --via ssh"

@@ -8,7 +8,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.maintenance import NO_END
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
+from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"

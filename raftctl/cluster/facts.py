@@ -84,7 +84,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     saved: str = ""
     needs_rebuild: str = ""
     incomplete: bool = False
-    harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.harmless`)
+    harmless: GTIDSet = GTIDSet()  # were errant, but changed no durable data (`planner.local.errant_repair`)
     commits_wait_seconds: float = 0.0
     keeps_failing: bool = False  # `error` is about an action that the controller has repeated in vain
     unreplicated: GTIDSet = GTIDSet()
@@ -217,7 +217,7 @@ class MemberReport(msgspec.Struct, frozen=True):
 
 
 class Outlook(msgspec.Struct, frozen=True):
-    """What the planner expects of the next faults (`planner/outlook.py`).
+    """What the planner expects of the next faults (`planner/fault_tolerance.py`).
 
     `single_points`: the members whose loss would stop writes that the configuration should survive, with the cause.
     `transactions_at_risk`: None if the primary is not observed."""

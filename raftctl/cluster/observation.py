@@ -1,4 +1,4 @@
-"""Types that describe the state of a mysqld. `raftctl.mysql.observe` collects the data."""
+"""Types that describe the state of a mysqld. `raftctl.mysql.observe.probe` collects the data."""
 
 from __future__ import annotations
 

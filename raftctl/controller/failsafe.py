@@ -15,9 +15,9 @@ from raftctl.cluster.failsafe import Look, Quorum, Receiver, Terms, needs_member
 from raftctl.controller.process import clock
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
-from raftctl.mysql.client import Connection, Endpoint, connect
-from raftctl.mysql.dump_threads import DumpThread, read_source
-from raftctl.mysql.sessions import WATCHER
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.mysql.observe.dump_threads import DumpThread, read_source
 
 logger = logging.getLogger(__name__)
 

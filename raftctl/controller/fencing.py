@@ -24,10 +24,10 @@ from raftctl.cluster.events import Event
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import ServiceManager
-from raftctl.mysql import admin_port
 from raftctl.mysql import fencing as steps
-from raftctl.mysql.client import Connection, Endpoint, Password, connect
-from raftctl.mysql.errors import ServerGone
+from raftctl.mysql.connection import admin_port
+from raftctl.mysql.connection.client import Connection, Endpoint, Password, connect
+from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.users import ADMIN_USER
 
 CONNECT_SECONDS: Final = 0.5

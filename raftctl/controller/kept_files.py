@@ -20,7 +20,7 @@ import msgspec
 from raftctl import untrusted_files
 from raftctl.durable_file import sync_directory, write_durably
 from raftctl.formats import from_stored, to_stored
-from raftctl.mysql.files import ServerFiles
+from raftctl.mysql.observe.files import ServerFiles
 
 T = TypeVar("T")
 

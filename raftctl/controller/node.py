@@ -42,7 +42,6 @@ from raftctl.controller.coordination.switchover_hook import SwitchoverHook
 from raftctl.controller.fencing import own_endpoint
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
-from raftctl.controller.mysqld.scheduled_events import EventKeeper
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.controller.process import clock
@@ -50,6 +49,7 @@ from raftctl.controller.process.tasks import in_background, retried
 from raftctl.controller.secrets_file import SecretsFile
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
+from raftctl.controller.watchers.scheduled_events import EventKeeper
 from raftctl.errors import MySQLError
 from raftctl.hosts.local_services import local_services
 from raftctl.member_files import incarnation
@@ -57,7 +57,7 @@ from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.mysql.users import ADMIN_USER, FENCER_USER
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
-from raftctl.planner.role_hooks import Standing, standing
+from raftctl.planner.local.role_hooks import Standing, standing
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 from raftctl.raftnode.transport import Address

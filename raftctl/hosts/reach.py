@@ -19,7 +19,7 @@ def reach(host: InventoryHost) -> Host:
     """Return a `Host`. A remote host opens its SSH connection on first use."""
     if host.connection is ConnectionType.LOCAL:
         return LocalHost(host.name, python=host.python)
-    from raftctl.hosts.ssh import SSHHost, shared_connections
+    from raftctl.hosts.ssh.host import SSHHost, shared_connections
 
     return SSHHost(host.name, host.ssh, shared_connections(), python=host.python)
 

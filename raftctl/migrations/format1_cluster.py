@@ -40,9 +40,9 @@ from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.migrations import format1_files as files
 from raftctl.migrations.format1_files import CALL_SECONDS, MemberFiles
 from raftctl.mysql import accounts, fencing
-from raftctl.mysql.client import Connection
-from raftctl.mysql.clone import is_cloning
-from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.replication.clone import is_cloning
 from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from raftctl.cluster.advice import ADVICE
-from raftctl.cluster.status_model import IssueCode
 from raftctl.monitoring.queries import ANY_JOB, best_informed
+from raftctl.status.advice import ADVICE
+from raftctl.status.model import IssueCode
 
 HEADER: Final = """\
 # Written by `raftctl generate alerts`, for all clusters. Write it again after an upgrade of raftctl.

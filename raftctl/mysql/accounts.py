@@ -17,12 +17,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from raftctl.cluster.names import REPLICATION_USER_PREFIX
 from raftctl.cluster.names import replication_user as replication_user  # noqa: PLC0414 (offered here, too)
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection
-from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
+from raftctl.mysql.connection.sessions import end_sessions_of
 from raftctl.mysql.password_hash import stored_form
 from raftctl.mysql.scheduled_events import scheduler_paused
-from raftctl.mysql.session_settings import LOCK_WAIT_SECONDS
-from raftctl.mysql.sessions import end_sessions_of
 from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USERS_LIKE
 from raftctl.mysql.write_gate import CLOSE, WriteGate, plugin_gate, write_gate
 from raftctl.secret import Secret

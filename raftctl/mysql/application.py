@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftctl.mysql.accounts import NO_EXPIRY_OR_HISTORY, set_passwords
-from raftctl.mysql.client import Connection
+from raftctl.mysql.connection.client import Connection
 from raftctl.secret import Secret
 
 

@@ -16,9 +16,9 @@ https://dev.mysql.com/doc/refman/8.4/en/performance-schema-metadata-locks-table.
 
 from __future__ import annotations
 
-from raftctl.mysql.client import Connection
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.gtid_owners import owners
-from raftctl.mysql.sessions import kill
 
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). MySQL refuses all other queries
 # while a group changes its primary, and this query must find the clients that block that change.

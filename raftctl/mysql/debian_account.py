@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.mysql.accounts import changing_accounts
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.clone import last_clone
-from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.option_files import read_options
+from raftctl.mysql.replication.clone import last_clone
 from raftctl.secret import Secret
 
 FILE: Final = Path("/etc/mysql/debian.cnf")

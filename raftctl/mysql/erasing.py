@@ -22,8 +22,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 
 if TYPE_CHECKING:
-    from raftctl.mysql.binlog import BinlogFile
-    from raftctl.mysql.client import Argument, Connection
+    from raftctl.mysql.binlog.reader import BinlogFile
+    from raftctl.mysql.connection.client import Argument, Connection
 
 NOTHING: Final = GTIDSet()
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from raftctl.mysql.client import Connection
-from raftctl.mysql.errors import LockWaitTimeout
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import LockWaitTimeout
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from raftctl import untrusted_files
 from raftctl.durable_file import sync_directory
-from raftctl.mysql.files import ServerFiles
+from raftctl.mysql.observe.files import ServerFiles
 
 FILE: Final = "mysqld-auto.cnf"
 BYTES_MAX: Final = 1 << 20

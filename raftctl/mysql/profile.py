@@ -8,8 +8,11 @@ from typing import Final
 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import Engine
-from raftctl.mysql import accounts, fencing, group, semisync, server_config, version
-from raftctl.mysql.client import Connection
+from raftctl.mysql import accounts, fencing, server_config
+from raftctl.mysql.connection import version
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.group import plugin
+from raftctl.mysql.replication import semisync
 from raftctl.mysql.server_config import Setting, When
 
 
@@ -64,9 +67,9 @@ _GROUP: Final = EngineProfile(
     admin_privileges=accounts.ADMIN_PRIVILEGES + accounts.GROUP_ADMIN_PRIVILEGES,
     replication_privileges=accounts.REPLICATION_PRIVILEGES + accounts.GROUP_MEMBER_PRIVILEGES,
     refuses_unsafe_tables=True,
-    prepare_session=group.never_wait,
-    read_group=group.read_view,
-    enable_writes=lambda conn, _acks, timeout: group.enable_writes(conn, timeout=timeout),
+    prepare_session=plugin.never_wait,
+    read_group=plugin.read_view,
+    enable_writes=lambda conn, _acks, timeout: plugin.enable_writes(conn, timeout=timeout),
 )
 
 

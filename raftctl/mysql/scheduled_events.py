@@ -9,10 +9,10 @@ from typing import Final, NamedTuple, cast
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.errors import MySQLError
-from raftctl.mysql.binlog_search import newest_first
-from raftctl.mysql.client import Connection
-from raftctl.mysql.session_settings import COLLATION
-from raftctl.mysql.statements import Statement
+from raftctl.mysql.binlog.search import newest_first
+from raftctl.mysql.binlog.statements import Statement
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.session_settings import COLLATION
 from raftctl.mysql.write_gate import WriteGate
 
 _STATUSES: Final = {"ENABLED": EventStatus.ENABLED, "DISABLED": EventStatus.DISABLED}

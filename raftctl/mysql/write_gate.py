@@ -29,10 +29,10 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Argument, Connection, connect
-from raftctl.mysql.errors import LockWaitTimeout, NotVerified, ReadOnly
-from raftctl.mysql.session_settings import WAIT_SECONDS
-from raftctl.mysql.sessions import WATCHER, kill
+from raftctl.mysql.connection.client import Argument, Connection, connect
+from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, ReadOnly
+from raftctl.mysql.connection.session_settings import WAIT_SECONDS
+from raftctl.mysql.connection.sessions import WATCHER, kill
 
 _QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
 _STATE: Final = "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID = %s"

@@ -37,10 +37,10 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.client import connect
-from raftctl.mysql.observe import observe
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.replication import stop_receiving
+from raftctl.mysql.replication.replica import stop_receiving
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_again
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap import give_back, host_plan, undo
+from raftctl.bootstrap import host_plan, original_settings, undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster
@@ -18,7 +18,7 @@ from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
-from raftctl.bootstrap.harmless import harmless_among
+from raftctl.bootstrap.errant_repair import harmless_among
 from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
@@ -34,11 +34,11 @@ from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.errors import ServerGone
+from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
-from raftctl.mysql.replication import stop_replica
+from raftctl.mysql.observe.server_facts import ServerFacts, mysql_facts
+from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.requirements.row import Others
-from raftctl.mysql.server_facts import ServerFacts, mysql_facts
 
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
 
@@ -164,7 +164,7 @@ class Newcomer:
         server = ServerChange(plan, admin_endpoint(self.host, self._cluster.admin, self._admin_password), progress)
         try:
             server.begin()
-            give_back.record(plan, None)
+            original_settings.record(plan, None)
             server.configure(is_idle=True)
             if plan.restart:
                 server.restart()

@@ -30,16 +30,16 @@ from raftctl.client.waiting import poll, wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.status_model import IssueCode
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, remote_users
-from raftctl.mysql.errors import AccessDenied, LockWaitTimeout, ReadOnly
+from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import fingerprint
+from raftctl.status.model import IssueCode
 
 Progress = Callable[[str], None]
 

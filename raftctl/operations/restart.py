@@ -13,12 +13,12 @@ from raftctl.client.api import CallError
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster, requester
 from raftctl.client.waiting import CALL_SECONDS, on_all
 from raftctl.cluster.request_bodies import SwitchoverRequest
-from raftctl.cluster.status_model import ClusterStatus, Issue
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.member_files.config import load_secrets
 from raftctl.operations import restart_plan
 from raftctl.operations.restart_host import Mysqld
 from raftctl.operations.restart_plan import CATCHING_UP, Plan
+from raftctl.status.model import ClusterStatus, Issue
 
 STEP_SECONDS: Final = 3600.0  # a large buffer pool takes long to flush, and the backlog afterwards to apply
 _POLL_SECONDS: Final = 0.5

@@ -19,7 +19,7 @@ from raftctl.hosts.reach import located, reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.config import Secrets
-from raftctl.mysql import by_hand
+from raftctl.mysql.replication import existing_setup
 
 CALL_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 0.25
@@ -110,7 +110,7 @@ class Mysqld:
 
     def _variables(self, secrets: Secrets) -> Mapping[str, str]:
         with log_in(own_endpoint(self._host, secrets)) as conn:
-            variables = by_hand.read_state(conn).variables
+            variables = existing_setup.read_state(conn).variables
         if variables["log_error"] != "stderr":
             self._error_log = posixpath.normpath(posixpath.join(variables["datadir"], variables["log_error"]))
         return variables

@@ -9,10 +9,10 @@ from typing import Final
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine, MemberRole
-from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode, MemberRow
 from raftctl.errors import RefusedError, UsageError
-from raftctl.mysql.version import ServerVersion
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.planner.refusal import Reason
+from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 # A restart is as safe with these issues as without them. A single point of failure follows from other issues.
 HARMLESS: Final = frozenset(

@@ -19,7 +19,7 @@ from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, Phase
-from raftctl.planner import actions as do
+from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 

@@ -15,7 +15,6 @@ from typing import Protocol
 import msgspec
 
 from raftctl.cluster.accepted_loss import accepts_rebuild, rebuild_acceptance
-from raftctl.cluster.advice import START_AFRESH
 from raftctl.cluster.commands import (
     AddMember,
     Admit,
@@ -36,7 +35,7 @@ from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner.fitness import unfit_as_data
 from raftctl.planner.plans import Reshape
-from raftctl.planner.refusal import Reason, Refusal, not_now
+from raftctl.planner.refusal import START_AFRESH, Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
 
 Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | Admit | SetMember | Record

@@ -7,8 +7,8 @@ import msgspec
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import Stall
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.planner.actions import Action
-from raftctl.planner.proofs import Proofs
+from raftctl.planner.local.actions import Action
+from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.refusal import Refusal
 
 

@@ -5,10 +5,15 @@
 from __future__ import annotations
 
 import enum
+from typing import Final
 
 import msgspec
 
 from raftctl.cluster.state import ClusterState, Pause, Phase
+
+START_AFRESH: Final = (
+    ". If its data are damaged, move its data directory aside, start mysqld on a new one, and run `raftctl bootstrap`"
+)
 
 
 class Reason(enum.StrEnum):

@@ -1,7 +1,7 @@
 """Rule R17: what follows from the rehearsals of a failover.
 
 Each controller regularly asks the other data members for their binary logs, as its mysqld would after a failover
-(`controller/mysqld/rehearsals.py`). A *path* is one member following another one."""
+(`controller/watchers/rehearsals.py`). A *path* is one member following another one."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from collections.abc import Mapping
 
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport, PathFailure
-from raftctl.cluster.fitness_issues import describe_path
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.planner.actions import RepairAccounts
+from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.view import UP_STATES, ClusterView
 
 _LOCKED = 3118  # ER_ACCOUNT_HAS_BEEN_LOCKED
@@ -81,3 +80,9 @@ def twin(state: ClusterState, me: str, seen: MySQLObservation | None, reports: M
             fix = "give it another one with SET GLOBAL, and in its option file"
             return f"it has the server_id of {name}, so it would skip that member's transactions. To fix it: {fix}"
     return ""
+
+
+def describe_path(member: str, source: str, failure: PathFailure) -> str:
+    if member == source:
+        return f"{source} would not work as the primary: {failure.text}"
+    return f"{member} could not replicate from {source}: {failure.text}"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import NoQuorumError, UsageError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.mysql.application import create_database
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.secret import Secret
+from raftctl.status.model import ClusterStatus
 
 _STATEMENT_SECONDS = 30.0  # a commit may wait for its acknowledgement
 

@@ -20,7 +20,7 @@ from pathlib import Path
 import msgspec
 
 from raftctl.errors import HostError, MySQLError
-from raftctl.mysql.version import ServerVersion
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.sandbox.apt import AptSource, Package, PrivateApt, Progress, ignore_progress, sources
 
 _PLUGINS = ("semisync_source.so", "semisync_replica.so", "mysql_clone.so", "group_replication.so")

@@ -12,7 +12,7 @@ import msgspec
 
 from raftctl.errors import MySQLError
 from raftctl.mysql import application
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 
 CALL_SECONDS: Final = 2.0
 RETRY_SECONDS: Final = 0.05

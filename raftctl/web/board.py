@@ -13,9 +13,9 @@ from raftctl import __version__
 from raftctl.client import wording
 from raftctl.client.lookup import OwnCluster, inventory_file, known_clusters
 from raftctl.client.selection import Selection, Via
-from raftctl.cluster.status_model import ClusterStatus, Health, MemberRow
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
+from raftctl.status.model import ClusterStatus, Health, MemberRow
 from raftctl.web import summary
 from raftctl.web.poll import Poll, Reading
 from raftctl.web.problems import Problems, problems

@@ -7,8 +7,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.advice import advice
-from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
+from raftctl.status.advice import advice
+from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
 _DOWN: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.MYSQLD_DOWN, IssueCode.MYSQLD_UNRESPONSIVE)
 # A command is pasted into a shell, and an issue can quote a table's name or an error. So it has only harmless

@@ -13,7 +13,7 @@ import msgspec
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode
+from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode
 
 GAP_MS: Final = 10_000  # after a longer time without a look, anything may have happened
 

@@ -9,7 +9,7 @@ import msgspec
 
 from raftctl.client.wording import count, quorum_text
 from raftctl.cluster.state import Engine, Phase
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
+from raftctl.status.model import ClusterStatus, IssueCode
 
 _HINDER_WRITES: Final = {IssueCode.DISK_FULL, IssueCode.DISK_STALLED, IssueCode.CONNECTIONS_USED_UP}
 _PHASES: Final[dict[str | None, str]] = {

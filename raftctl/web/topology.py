@@ -10,7 +10,7 @@ import msgspec
 from raftctl.client.wording import UNREACHABLE, count, member_address, member_state
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole
-from raftctl.cluster.status_model import ClusterStatus, IssueCode, MemberRow, Outsider
+from raftctl.status.model import ClusterStatus, IssueCode, MemberRow, Outsider
 from raftctl.web.summary import Tone
 
 _TONES: Final[dict[str, Tone]] = {

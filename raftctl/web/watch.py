@@ -14,10 +14,10 @@ from raftctl.client.api import CallError
 from raftctl.client.cluster import SSH_SECONDS, Cluster, open_if_possible
 from raftctl.client.selection import Selection
 from raftctl.cluster.state import HistoryEntry, Member, Phase
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import NoQuorumError, UsageError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
+from raftctl.status.model import ClusterStatus
 from raftctl.web.poll import Poll
 from raftctl.web.since import Look, after_look
 from raftctl.web.timeline import Item, timeline

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.network import LOOPBACK
 from tests.bench.application import Application, Write, hanging

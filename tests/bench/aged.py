@@ -23,9 +23,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftctl.cli.changes import parse_settings
+from raftctl.cli.confirmation import parse_settings
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.connection.client import Connection, connect
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.distribution import MySQLDistribution, cache_directory, find_or_fetch
 from raftctl.sandbox.layout import Shape

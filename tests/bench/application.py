@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.connection.client import Endpoint, connect
 from tests.bench.unmanaged import DATABASE
 from tests.support.paced_writer import BUSY_PAUSE_SECONDS
 

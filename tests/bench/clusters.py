@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
-from raftctl.cli.changes import parse_settings
+from raftctl.cli.confirmation import parse_settings
 from raftctl.hosts.services import Unit
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.base import AnySandbox, Target
 from raftctl.sandbox.layout import Shape
 from tests.bench import names

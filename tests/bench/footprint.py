@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from raftctl.cli.options import Options
 from raftctl.client.cluster import status_of_all
-from raftctl.cluster.status_model import Health
 from raftctl.hosts.services import Unit
+from raftctl.status.model import Health
 from tests.bench.choices import Choices
 from tests.bench.clusters import System
 from tests.bench.results import Samples

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.mysqld import greets
 from tests.bench.choices import Choices

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.server_config import render
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
 from raftctl.sandbox.layout import Shape

@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 from typing import Final, NamedTuple
 
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
 from tests.bench.unmanaged import DATABASE
 
 # The rows fit into the sandbox's buffer pool. With sysbench's default distribution, 64 clients would mostly measure

@@ -15,7 +15,7 @@ from typing import Final
 
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
-from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.connection.client import Connection, connect
 from raftctl.sandbox.base import Target
 from tests.bench import sysbench
 from tests.bench.choices import DISKS, Choices, in_turn

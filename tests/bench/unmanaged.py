@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import ClassVar, Final
 
-from raftctl.mysql.client import Endpoint, unverified_tls
+from raftctl.mysql.connection.client import Endpoint, unverified_tls
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.layout import Shape

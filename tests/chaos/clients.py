@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, connect
-from raftctl.mysql.errors import LockWaitTimeout, ReadOnly, StatementTimeout
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly, StatementTimeout
 from tests.chaos.journal import Journal, Operation, Outcome, Work
 
 CONNECT_SECONDS: Final = 1.0

@@ -13,10 +13,10 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import MySQLError, RaftctlError
-from raftctl.mysql.client import Connection, Row, connect
-from raftctl.mysql.errors import ServerGone
+from raftctl.mysql.connection.client import Connection, Row, connect
+from raftctl.mysql.connection.errors import ServerGone
+from raftctl.status.model import ClusterStatus
 from tests.chaos.journal import Journal, Operation, Outcome, Work
 from tests.chaos.outcome import data_members, root_of
 from tests.chaos.schedule import Habit

@@ -14,11 +14,11 @@ from typing import Final
 
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.operations.newcomer import retire
 from raftctl.sandbox.cluster import Target
+from raftctl.status.model import ClusterStatus
 from tests.chaos.checker import Lapse
 from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Happened, Journal
 from tests.chaos.outcome import describe

@@ -12,10 +12,10 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import MySQLError, RaftctlError
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.secret import Secret
+from raftctl.status.model import ClusterStatus
 from tests.chaos.checker import Final as Contents
 from tests.chaos.checker import PrimaryPeriod, Sighting, Tables, check_tables
 from tests.support.stage import Stage

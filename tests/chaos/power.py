@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from tests.chaos.outcome import data_members, root_of
 from tests.support.power_cuts import cut_power
 from tests.support.stage import Stage

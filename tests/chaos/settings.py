@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from raftctl.errors import MySQLError, RefusedError
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 from tests.chaos.checker import Lapse
 from tests.chaos.journal import Journal

@@ -10,9 +10,9 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
+from raftctl.status.model import ClusterStatus, IssueCode
 from tests.chaos import outcome
 from tests.chaos.address import STOP_SECONDS, Spell, must_go_on
 from tests.chaos.claims import Claim, Trial, shows_survival

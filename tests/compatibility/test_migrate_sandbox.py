@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from raftctl import __version__
-from raftctl.cli.demo import read_option_file
+from raftctl.cli.commands.demo import read_option_file
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
 from raftctl.client.dial import api_of
 from raftctl.cluster.facts import MemberFacts
-from raftctl.mysql.client import Endpoint, unverified_tls
+from raftctl.mysql.connection.client import Endpoint, unverified_tls
 from raftctl.sandbox import layout
 from raftctl.sandbox.cluster import Target, open_sandbox
 from tests.support.cluster_logs import watched_sandbox

@@ -13,9 +13,9 @@ import pytest
 import typer
 
 from raftctl.bootstrap.checks.finding import failure
-from raftctl.cli import controller
+from raftctl.cli.commands import controller
 from raftctl.cli.output import Output
-from raftctl.cli.render import emit
+from raftctl.cli.views.render import emit
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.facts import MemberFacts

@@ -31,7 +31,7 @@ from raftctl.inventory.load import load_inventory
 from raftctl.member_files import config, incarnation
 from raftctl.member_files.forced_log import logged_state
 from raftctl.migrations import format1_files, format1_log
-from raftctl.mysql.saved import saved_in
+from raftctl.mysql.binlog.saved import saved_in
 from raftctl.raftnode.wal_records import read_log
 from raftctl.sandbox import layout
 from tests.compatibility.recorded import VERSIONS, lines, unpack_files

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from raftctl.cli.output import Output
-from raftctl.cli.render import emit
+from raftctl.cli.views.render import emit
 from tests.compatibility import describe
 from tests.compatibility.recorded import VERSIONS, lines, lost, newly_required, starting
 from tests.compatibility.tour import fields

@@ -10,13 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.status_model import ClusterStatus
-from raftctl.mysql.client import connect
-from raftctl.mysql.observe import observe
-from raftctl.mysql.sessions import kill
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.sessions import kill
+from raftctl.mysql.observe.probe import observe
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import ClusterStatus
 from tests.support.dba import dba_of
 from tests.support.hand_made import sandbox_sql
 from tests.support.locks import appliers_held, writes_held

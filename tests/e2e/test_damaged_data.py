@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.member_files import clone_mark
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.integration.unacknowledged.test_cut_on_mysqld import assert_mysqlbinlog_reads

@@ -7,9 +7,9 @@ import subprocess
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.status_model import IssueCode
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
+from raftctl.status.model import IssueCode
 from tests.support.errant import undo_errant, write_errant
 from tests.support.locks import writes_held
 from tests.support.stage import Stage

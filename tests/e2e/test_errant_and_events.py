@@ -8,12 +8,12 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.status_model import IssueCode
-from raftctl.controller.mysqld import harmless, scheduled_events
+from raftctl.controller.watchers import errant_repair, scheduled_events
 from raftctl.mysql.accounts import unlogged_and_writable
-from raftctl.mysql.binlog_search import end_of_log
+from raftctl.mysql.binlog.search import end_of_log
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import IssueCode
 from tests.support.errant import write_errant
 from tests.support.existing_group import root
 from tests.support.stage import CALM, Stage, start_stage
@@ -100,7 +100,7 @@ def let_run(stage: Stage, *jobs: str) -> None:
 
 
 def purge_when_proven(stage: Stage, member: str) -> GTIDSet:
-    wrote, proof = own(stage, member), stage.sandbox.directory / member / "state" / harmless.FILE
+    wrote, proof = own(stage, member), stage.sandbox.directory / member / "state" / errant_repair.FILE
     wait_until(lambda: proof.exists() and f'"gtids":"{wrote}"' in proof.read_text(), what="the proof")
     with root(stage.sandbox, member) as conn:
         conn.execute("PURGE BINARY LOGS TO %s", (end_of_log(conn).file,))

@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.errors import TooManyConnections
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import TooManyConnections
 from raftctl.planner.group.settings import WEIGHT
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.own_disk import own_disk
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until

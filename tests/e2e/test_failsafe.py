@@ -11,7 +11,7 @@ import pytest
 from raftctl.client.api import CallError
 from raftctl.client.dial import api_of
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage, clients_of
 from tests.support.waiting import wait_until

@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.status_model import ClusterStatus
-from raftctl.mysql.client import connect
-from raftctl.mysql.sessions import WATCHER
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.sandbox.cluster import Target
+from raftctl.status.model import ClusterStatus
 from tests.support.stage import SideClient, Stage, connect_soon
 from tests.support.waiting import at_once, wait_until
 

@@ -7,11 +7,11 @@ import functools
 import re
 from collections.abc import Iterator
 
-from raftctl.cluster.status_model import ClusterStatus, MySQLRow
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.cluster import Target
 from raftctl.secret import Secret
+from raftctl.status.model import ClusterStatus, MySQLRow
 from tests.support.hand_made import sandbox_sql
 from tests.support.root_job import RootJob
 from tests.support.sandboxes import mysqld_socket

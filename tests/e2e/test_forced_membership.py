@@ -13,17 +13,17 @@ import pytest
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.api import CallError
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.operations import force_members
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import ClusterStatus
 from tests.support.errant import write_errant
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until

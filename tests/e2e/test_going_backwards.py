@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.mysql.version import ServerVersion
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
 

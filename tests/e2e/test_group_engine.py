@@ -15,13 +15,13 @@ import pytest
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
 from raftctl.cluster.group_view import GroupState
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.client import connect
-from raftctl.mysql.group import read_view
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.group.plugin import read_view
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import ClusterStatus
 from tests.support.group_page import fault
 from tests.support.locks import account_statement, appliers_held
 from tests.support.own_disk import own_disk

@@ -16,10 +16,10 @@ from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import replication_user, unlogged_and_writable
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.errors import ConnectionLost, ReadOnly
-from raftctl.mysql.group import read_view
-from raftctl.mysql.saved import saved_in
+from raftctl.mysql.binlog.saved import saved_in
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import ConnectionLost, ReadOnly
+from raftctl.mysql.group.plugin import read_view
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.secret import Secret

@@ -10,12 +10,12 @@ import pytest
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.status_model import IssueCode
 from raftctl.hosts.services import Unit
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import IssueCode
 from tests.support.errant import create_user, write_errant
 from tests.support.group_page import fault
 from tests.support.stage import CALM, Stage, start_stage

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftctl.mysql.accounts import lock_exactly, replication_user
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.dba import dba_of

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.errors import ConnectionLost
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import ConnectionLost
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.haproxy import VERSIONS, HAProxy, start_haproxy

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.status_model import Health, IssueCode
 from raftctl.monitoring.queries import best_informed
 from raftctl.sandbox.base import Target
+from raftctl.status.model import Health, IssueCode
 from tests.support.chromium import Browser, chromium
 from tests.support.own_disk import own_disk
 from tests.support.prometheus import Prometheus, start_prometheus

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox import layout
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution

@@ -12,7 +12,7 @@ import urllib.request
 import pytest
 
 from raftctl.cluster.events import Event
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
 from tests.support.stage import CALM, Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until

@@ -9,8 +9,8 @@ import pytest
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import drop_remote_account, replication_user
-from raftctl.mysql.client import connect
-from raftctl.mysql.observe import observe
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
 from tests.support.dba import dba_of
 from tests.support.stage import Stage, connect_soon

@@ -9,7 +9,7 @@ import urllib.request
 
 import pytest
 
-from raftctl.cli.history_view import timed
+from raftctl.cli.views.history import timed
 from raftctl.sandbox.cluster import Target
 from tests.support.prometheus import generated, promtool, start_prometheus
 from tests.support.stage import CALM, start_stage

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.errors import StatementTimeout
-from raftctl.mysql.semisync import flush_pending_acks
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import StatementTimeout
+from raftctl.mysql.replication.semisync import flush_pending_acks
 from raftctl.sandbox.cluster import Target
 from raftctl.secret import Secret
+from raftctl.status.model import ClusterStatus
 from tests.support.as_root import codes, sql
 from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import Stage, connect_soon

@@ -13,11 +13,11 @@ from pymysqlreplication.event import GtidEvent
 from pymysqlreplication.row_event import WriteRowsEvent
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.status_model import IssueCode
-from raftctl.mysql.client import connect
-from raftctl.mysql.semisync import waits_for
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.replication.semisync import waits_for
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.writer import TABLE
+from raftctl.status.model import IssueCode
 from tests.support import outside_replica as outside
 from tests.support.hand_made import sandbox_sql
 from tests.support.stage import clients_of

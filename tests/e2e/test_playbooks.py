@@ -20,7 +20,7 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.network import free_ports

@@ -12,12 +12,12 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
-from raftctl.mysql.client import connect
-from raftctl.mysql.relay_log import UNSYNCED_EVENTS
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.writer import Writer
+from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.disk import can_be_had
 from tests.support.locks import appliers_held
 from tests.support.power import unavailable

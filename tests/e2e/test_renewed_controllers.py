@@ -13,17 +13,17 @@ from raftctl.client.api import ApiClient
 from raftctl.client.mysql_login import own_endpoint
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import remote_users
-from raftctl.mysql.client import Connection, Endpoint, connect
-from raftctl.mysql.errors import AccessDenied
-from raftctl.mysql.sessions import kill
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.sessions import kill
 from raftctl.sandbox.cluster import Target
+from raftctl.status.model import ClusterStatus
 from tests.support.stage import Stage, reopened
 from tests.support.waiting import at_once, wait_until
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.mysql.client import connect
-from raftctl.mysql.observe import observe
-from raftctl.mysql.sessions import end_sessions_of
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.sessions import end_sessions_of
+from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
 from tests.support.server_certificates import LONG_AGO, install, new_pair
 from tests.support.stage import Stage

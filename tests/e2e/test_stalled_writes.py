@@ -11,9 +11,9 @@ import pymysql
 import pytest
 
 from raftctl.controller.mysqld.observer import PROBE_SECONDS
-from raftctl.mysql.client import connect
-from raftctl.mysql.errors import StatementTimeout
-from raftctl.planner.stalls import STALL_SECONDS
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import StatementTimeout
+from raftctl.planner.local.stalls import STALL_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.dba_files import OptionFile
 from tests.support.as_root import codes, holding, roles, root, sql

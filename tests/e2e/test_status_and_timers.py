@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.cluster.advice import AWAY, advice
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.advice import AWAY, advice
+from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.status_model import ClusterStatus, IssueCode
-from raftctl.mysql.client import connect
-from raftctl.mysql.errors import ConnectionLost
-from raftctl.mysql.replication import stop_replica
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import ConnectionLost
+from raftctl.mysql.replication.replica import stop_replica
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.errant import write_errant
 from tests.support.locks import writes_held
 from tests.support.stage import Stage, start_stage

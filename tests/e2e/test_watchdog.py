@@ -15,15 +15,15 @@ from pathlib import Path
 import pytest
 
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.mysqld_unit.pre_stop import pre_stop
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.client import connect
-from raftctl.mysql.errors import ConnectionLost, OfflineMode, ServerGone
-from raftctl.mysql.observe import observe
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import ConnectionLost, OfflineMode, ServerGone
+from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
+from raftctl.status.model import ClusterStatus
 from tests.support.own_disk import own_disk
 from tests.support.stage import SideClient, Stage, connect_soon
 from tests.support.waiting import wait_until

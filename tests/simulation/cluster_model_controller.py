@@ -17,9 +17,9 @@ import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import actions as do
-from raftctl.planner.actions import Action
-from raftctl.planner.memory import Circumstances, ProbeResult
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.actions import Action
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.view import ClusterView, Seen
 from tests.simulation.cluster_model_mark import HeldFile, Mark

@@ -17,8 +17,8 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.state import Engine, Member, MemberRole, Phase, Settings
-from raftctl.planner import actions as do
-from raftctl.planner.memory import Circumstances
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import Circumstances
 from raftctl.planner.plans import Reshape
 from raftctl.planner.semi_sync.membership import membership_rules as rules
 from raftctl.planner.view import ClusterView

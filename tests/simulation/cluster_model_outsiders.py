@@ -10,7 +10,7 @@ import random
 from typing import TYPE_CHECKING
 
 from raftctl.cluster.readers import Reader
-from raftctl.planner import actions as do
+from raftctl.planner.local import actions as do
 
 if TYPE_CHECKING:
     from tests.simulation.cluster_model_controller import Controller

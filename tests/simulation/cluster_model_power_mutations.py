@@ -10,7 +10,7 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import actions as do
+from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local

@@ -7,9 +7,9 @@ import msgspec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import actions as do
 from raftctl.planner.high_water import Held, HighWater, accepting_loss
-from raftctl.planner.memory import Memory
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.view import ClusterView, Seen
 from tests.simulation.cluster_model_world import Rules

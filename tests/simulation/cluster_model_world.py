@@ -23,11 +23,11 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
 from raftctl.cluster.versions import CLUSTER_VERSION
-from raftctl.planner import actions as do
 from raftctl.planner import semi_sync
-from raftctl.planner.actions import Action
 from raftctl.planner.high_water import Held
-from raftctl.planner.memory import Memory
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.actions import Action
+from raftctl.planner.local.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch

@@ -26,10 +26,10 @@ from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState
-from raftctl.planner import actions as do
-from raftctl.planner.actions import Action
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.actions import Action
+from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext, LocalPlan
-from raftctl.planner.proofs import Proofs
 from raftctl.planner.semi_sync import local
 from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.switchover import request_switchover

@@ -369,14 +369,14 @@ MUTANTS += [
     ),
     Mutant(
         "R18: take a large commit for a stall",
-        "planner/progress.py",
+        "planner/local/progress.py",
         " and self._logged_bytes in (0, logged_bytes)",
         "",
         PROGRESS,
     ),
     Mutant(
         "R18: take slow tests for one that hangs",
-        "planner/progress.py",
+        "planner/local/progress.py",
         "= max(self._since",
         "= min(self._since",
         PROGRESS,

@@ -22,8 +22,8 @@ from raftctl.cluster.commands import Admit, Lockout, Promote
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.actions import ForceGroup, FoundGroup
 from raftctl.planner.group.leader import Verdict
+from raftctl.planner.local.actions import ForceGroup, FoundGroup
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.view import ClusterView
 from tests.simulation.exhaustive_model import gtids

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from dataclasses import dataclass
 
-from raftctl.mysql.client import Endpoint, unverified_tls
+from raftctl.mysql.connection.client import Endpoint, unverified_tls
 from raftctl.sandbox.writer import Writer
 from raftctl.secret import Secret
 from tests.support.container_hosts import APPLICATION, PASSWORD, ContainerHosts

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from raftctl.cluster.gtid import GTIDSet, Interval
-from raftctl.mysql import unacknowledged
-from raftctl.mysql.binlog import MAGIC, open_binlog
-from raftctl.mysql.binlog_events import EventType
-from raftctl.mysql.files import ServerFiles
+from raftctl.mysql.binlog import unacknowledged
+from raftctl.mysql.binlog.events import EventType
+from raftctl.mysql.binlog.reader import MAGIC, open_binlog
+from raftctl.mysql.observe.files import ServerFiles
 
 IN_USE = 1
 HEADER_BYTES = 19

@@ -9,8 +9,8 @@ import msgspec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member, MemberRole
 from raftctl.member_files import config as c
+from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.mysql.server_config import member_settings
-from raftctl.mysql.server_facts import ServerFacts, UserTables
 
 
 def configuration(*, node: str = "db1", mysql: bool = True) -> c.ControllerConfig:

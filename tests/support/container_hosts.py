@@ -19,7 +19,7 @@ import yaml
 
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
-from raftctl.mysql.client import Endpoint, unverified_tls
+from raftctl.mysql.connection.client import Endpoint, unverified_tls
 from raftctl.sandbox.application import create_application
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.secret import Secret

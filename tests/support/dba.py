@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.secret import Secret
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftctl.client.mysql_login import admin_endpoint, admin_secret
 from raftctl.errors import MySQLError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 
 _CALL_SECONDS = 5.0
 

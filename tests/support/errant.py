@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftctl.cluster.state import Engine
 from raftctl.mysql.accounts import create_admin, keep_accounts, remote_users, replication_user
-from raftctl.mysql.group import GroupAccount, GroupSettings, configure, found, join, read_view
+from raftctl.mysql.group.plugin import GroupAccount, GroupSettings, configure, found, join, read_view
 from raftctl.mysql.profile import profile_for
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember
 from tests.support.mysqld import MySQLFactory

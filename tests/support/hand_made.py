@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.client import Endpoint, connect, unverified_tls
 from raftctl.secret import Secret
 from tests.support.sandboxes import mysqld_socket
 from tests.support.waiting import wait_until

@@ -30,15 +30,15 @@ from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.state import ClusterState, ServerCertificate
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.mysqld import disk
-from raftctl.controller.mysqld.server_certificates import AuthorityFiles
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
+from raftctl.controller.watchers import disk
+from raftctl.controller.watchers.server_certificates import AuthorityFiles
 from raftctl.errors import RaftctlError
-from raftctl.mysql.files import ServerFiles
-from raftctl.mysql.relay_log import sync_relay_logs
-from raftctl.mysql.saved import save_transactions
+from raftctl.mysql.binlog.saved import save_transactions
+from raftctl.mysql.observe.files import ServerFiles
+from raftctl.mysql.replication.relay_log import sync_relay_logs
 from tests.support import binlog_files as made
 from tests.support.member_facts import cluster_state
 

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.connection.client import Connection, connect
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

@@ -12,8 +12,8 @@ from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, Row, connect
-from raftctl.mysql.errors import ConnectionLost
+from raftctl.mysql.connection.client import Connection, Endpoint, Row, connect
+from raftctl.mysql.connection.errors import ConnectionLost
 from raftctl.secret import Secret
 from tests.support.mysqld import RunningMySQL, mysql_distribution, mysqld_maker
 from tests.support.stage import Stage

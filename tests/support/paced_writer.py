@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Callable
 
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.sandbox.writer import Writer
 
 BUSY_PAUSE_SECONDS = 0.003  # a write is under way most of the time

@@ -15,8 +15,8 @@ from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
+from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext
-from raftctl.planner.proofs import Proofs
 from raftctl.planner.view import ClusterView, Seen
 
 UUIDS = {letter: f"{letter * 8}-0000-0000-0000-000000000000".lower() for letter in "ABCDEF"}

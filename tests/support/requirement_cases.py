@@ -12,10 +12,10 @@ from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import Engine
+from raftctl.mysql.observe.server_facts import Plugin, ReplicationChannel, ServerFacts, UserTables
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import violations
-from raftctl.mysql.server_facts import Plugin, ReplicationChannel, ServerFacts, UserTables
 from tests.support.bootstrap_builders import a_mysql_facts
 from tests.support.server_certificates import generated
 

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection
+from raftctl.mysql.connection.client import Connection
 
 
 class RootJob:

@@ -13,7 +13,7 @@ from cryptography.x509.oid import NameOID
 
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node
 from raftctl.cluster.state import ServerCertificate
-from raftctl.mysql.client import Connection
+from raftctl.mysql.connection.client import Connection
 
 LONG_AGO = dt.timedelta(days=11 * 365)  # a certificate of then has expired
 

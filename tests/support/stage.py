@@ -16,23 +16,23 @@ from typing import Any
 
 import pytest
 
-from raftctl.cli.changes import parse_settings
-from raftctl.cli.demo import read_option_file
-from raftctl.cli.history import newest
+from raftctl.cli.commands.demo import read_option_file
+from raftctl.cli.commands.history import newest
+from raftctl.cli.confirmation import parse_settings
 from raftctl.cli.options import Options
 from raftctl.client.api import split_address
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.errors import MySQLError, UsageError
-from raftctl.mysql.client import Endpoint, connect, unverified_tls
-from raftctl.mysql.errors import ReadOnly
+from raftctl.mysql.connection.client import Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.errors import ReadOnly
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
 from raftctl.sandbox.dba_files import OptionFile
 from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.up import bring_up
 from raftctl.sandbox.writer import Tally, Writer
+from raftctl.status.model import ClusterStatus
 from tests.support.cluster_logs import watched_sandbox
 from tests.support.diagnosis import busy_sessions
 from tests.support.disk import Disk, mounted

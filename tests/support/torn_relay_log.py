@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftctl.mysql.binlog import MAGIC
-from raftctl.mysql.binlog_events import EventType
+from raftctl.mysql.binlog.events import EventType
+from raftctl.mysql.binlog.reader import MAGIC
 
 INDEX: Final = "relay-bin.index"
 _PAGE_BYTES: Final = 4096

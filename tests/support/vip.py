@@ -7,7 +7,7 @@ import dataclasses
 from collections.abc import Iterator
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.writer import Writer
 from tests.support.namespaces import entries
 from tests.support.stage import Stage, connect_soon

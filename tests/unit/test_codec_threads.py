@@ -16,7 +16,7 @@ PROGRAM = """
 import sys, threading, time
 import msgspec
 from raftctl.cluster.codec import from_json, unpack
-from raftctl.cluster.status_model import ClusterStatus
+from raftctl.status.model import ClusterStatus
 
 DATA = {"members": [{"mysql": {}, "raft": {}}], "quorum": {}}  # reaches into nested types, then is refused
 JSON, PACKED = msgspec.json.encode(DATA), msgspec.msgpack.encode(DATA)

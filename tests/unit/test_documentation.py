@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from docs.reference.generate import DO_NOT_EDIT, HERE, PAGES, ROOT
-from raftctl.cluster.status_model import IssueCode
+from raftctl.status.model import IssueCode
 
 
 @pytest.mark.parametrize("name", PAGES)

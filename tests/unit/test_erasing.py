@@ -18,13 +18,13 @@ ERASING = re.compile(
 )
 REMOVING = re.compile(r"\b(unlink|rmtree|truncate|ftruncate)$")
 NO_DATA = {
-    ("mysql/version.py", "RESET"),  # only names the statement for `reset_binary_logs`
-    ("mysql/group.py", "CHANGE"),  # the account of the recovery channel
-    ("mysql/by_hand.py", "DELETE"),  # the row of a plugin that raftctl has just installed
-    ("mysql/binlog.py", "os.ftruncate"),  # for `erasing.cut`
-    ("mysql/saved.py", "draft.unlink"),
+    ("mysql/connection/version.py", "RESET"),  # only names the statement for `reset_binary_logs`
+    ("mysql/group/plugin.py", "CHANGE"),  # the account of the recovery channel
+    ("mysql/replication/existing_setup.py", "DELETE"),  # the row of a plugin that raftctl has just installed
+    ("mysql/binlog/reader.py", "os.ftruncate"),  # for `erasing.cut`
+    ("mysql/binlog/saved.py", "draft.unlink"),
     ("mysql/persisted.py", "draft.unlink"),
-    ("mysql/unacknowledged.py", "(datadir / 'auto.cnf').unlink"),
+    ("mysql/binlog/unacknowledged.py", "(datadir / 'auto.cnf').unlink"),
 }
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.hosts.ssh_route import resolve
+from raftctl.hosts.ssh.route import resolve
 from raftctl.inventory.model import SSHAccess
 
 

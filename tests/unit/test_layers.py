@@ -14,78 +14,31 @@ import pytest
 PACKAGE = Path(__file__).resolve().parents[2] / "raftctl"
 
 # Every package (or module at the top) and the ones that it may import. Everybody may import those in EVERYBODY.
+_FILES = {"durable_file", "untrusted_files", "socket_owner"}
+_DECISIONS = {"cluster", "planner", "status"}
+_REACH = {"mysql", "hosts", "inventory", "client", "member_files"}
 MAY_IMPORT = {
-    "consensus": {"consensus"},
-    "raftnode": {"raftnode", "consensus", "tls", "durable_file", "listener"},
-    "cluster": {"cluster"},
-    "planner": {"planner", "cluster"},
-    "mysql": {"mysql", "cluster", "durable_file", "untrusted_files", "socket_owner"},
-    "hosts": {"hosts", "inventory", "durable_file", "cluster", "socket_owner"},
-    "inventory": {"inventory", "cluster"},
+    "consensus": set(),
+    "raftnode": {"consensus", "tls", "durable_file", "listener"},
+    "cluster": set(),
+    "planner": {"cluster"},
+    "status": _DECISIONS,
+    "notifications": {"cluster", "status"},
+    "mysql": {"cluster", *_FILES},
+    "hosts": {"inventory", "durable_file", "cluster", "socket_owner"},
+    "inventory": {"cluster"},
     "haproxy": {"inventory", "cluster"},
-    "monitoring": {"inventory", "cluster"},
-    "tls": set(),
-    "listener": set(),
-    "durable_file": set(),
-    "untrusted_files": set(),
-    "socket_owner": set(),
+    "monitoring": {"inventory", "cluster", "status"},
+    **{leaf: set() for leaf in ("tls", "listener", *_FILES)},
     "member_files": {"cluster", "consensus", "raftnode", "inventory", "durable_file"},
-    "client": {"tls", "planner", "cluster", "member_files", "mysql", "hosts", "inventory"},
-    "web": {"client", "planner", "cluster", "inventory"},
-    "controller": {
-        "controller",
-        "monitoring",
-        "planner",
-        "cluster",
-        "raftnode",
-        "consensus",
-        "mysql",
-        "hosts",
-        "inventory",
-        "tls",
-        "listener",
-        "untrusted_files",
-        "durable_file",
-        "client",
-        "member_files",
-    },
-    "bootstrap": {
-        "socket_owner",
-        "bootstrap",
-        "planner",
-        "cluster",
-        "controller",
-        "mysql",
-        "hosts",
-        "inventory",
-        "tls",
-        "client",
-        "member_files",
-    },
-    "operations": {"bootstrap", "planner", "cluster", "mysql", "hosts", "inventory", "tls", "client", "member_files"},
-    "migrations": {
-        "bootstrap",
-        "cluster",
-        "consensus",
-        "raftnode",
-        "mysql",
-        "hosts",
-        "inventory",
-        "client",
-        "member_files",
-    },
-    "sandbox": {
-        "sandbox",
-        "migrations",
-        "bootstrap",
-        "planner",
-        "cluster",
-        "mysql",
-        "hosts",
-        "inventory",
-        "client",
-        "member_files",
-    },
+    "client": {*_DECISIONS, *_REACH, "tls"},
+    "web": {*_DECISIONS, "client", "inventory"},
+    "controller": {*_DECISIONS, *_REACH, "monitoring", "notifications", "raftnode", "consensus"}
+    | {"tls", "listener", "untrusted_files", "durable_file"},
+    "bootstrap": {*_DECISIONS, *_REACH, "controller", "tls", "socket_owner"},
+    "operations": {*_DECISIONS, *_REACH, "bootstrap", "tls"},
+    "migrations": {*_REACH, "bootstrap", "cluster", "status", "consensus", "raftnode"},
+    "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
 EVERYBODY = {"errors", "formats", "secret"}
 # The migrations stand above bootstrap. This one module of theirs stands below the controller, which uses it.
@@ -106,7 +59,7 @@ DOORS = {
 }
 
 # The pure packages: no I/O, clock, randomness or logging.
-PURE = ("consensus", "cluster", "planner")
+PURE = ("consensus", "cluster", "planner", "status", "notifications")
 # Their use of a module that does I/O elsewhere, and why it does none there.
 EXEMPT = {"cluster/codec.py": {"threading"}}  # a lock around msgspec's first look at a type
 IMPURE_MODULES = {"asyncio", "logging", "os", "pathlib", "secrets", "socket", "subprocess", "threading", "time"}
@@ -117,7 +70,7 @@ def modules() -> list[Path]:
 
 
 def room(path: Path) -> str:
-    """`raftctl/mysql/client.py` is in the room `mysql`, `raftctl/tls.py` in `tls`."""
+    """`raftctl/mysql/connection/client.py` is in the room `mysql`, `raftctl/tls.py` in `tls`."""
     return "old_names" if path == OLD_NAMES else path.relative_to(PACKAGE).parts[0].removesuffix(".py")
 
 

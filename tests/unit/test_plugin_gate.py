@@ -10,9 +10,9 @@ import pytest
 
 from raftctl.mysql import write_gate as gates
 from raftctl.mysql.accounts import changing_plugins
-from raftctl.mysql.client import Endpoint
-from raftctl.mysql.errors import LockWaitTimeout
-from raftctl.mysql.session_settings import WAIT_SECONDS
+from raftctl.mysql.connection.client import Endpoint
+from raftctl.mysql.connection.errors import LockWaitTimeout
+from raftctl.mysql.connection.session_settings import WAIT_SECONDS
 from raftctl.secret import Secret
 
 

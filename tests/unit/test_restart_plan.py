@@ -8,10 +8,10 @@ import pytest
 
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import Drain, Engine, MemberRole
-from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 from raftctl.errors import RefusedError, UsageError
 from raftctl.operations import restart_plan as planning
 from raftctl.operations.restart_plan import Plan, plan_restart
+from raftctl.status.model import ClusterStatus, Issue, IssueCode
 from tests.support.member_facts import (
     cluster_state,
     gtids,

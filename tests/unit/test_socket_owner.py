@@ -14,8 +14,8 @@ from raftctl.errors import HostError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.supervised import SupervisorServices
-from raftctl.mysql.client import Endpoint, connect
-from raftctl.mysql.errors import ServerGone
+from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.connection.errors import ServerGone
 from raftctl.secret import Secret
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can listen as another user")

@@ -9,14 +9,14 @@ import msgspec
 import pytest
 from rich.console import Console
 
-from raftctl.cli.status_view import draw
+from raftctl.cli.views.status import draw
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.facts import CertificateFacts, MemberFacts, MySQLFacts, MySQLState
-from raftctl.cluster.issues import NOT_ASKED
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Pause, Phase, ServerCertificate
-from raftctl.cluster.status import Answer, DirectAnswer
-from raftctl.cluster.status_model import ClusterStatus, Health, Issue, IssueCode
+from raftctl.status.build import Answer, DirectAnswer
+from raftctl.status.issues import NOT_ASKED
+from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode
 from tests.support.member_facts import (
     cluster_state,
     cut_off,

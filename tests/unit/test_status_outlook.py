@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from raftctl.cli.nagios import Level, Topic, judge
-from raftctl.cluster.advice import ADVICE, AWAY, FAILING, advice
+from raftctl.cli.views.nagios import Level, Topic, judge
 from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.group_view import GroupMember, GroupState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Engine, Pause, Settings
-from raftctl.cluster.status import Answer, build_status
-from raftctl.cluster.status_model import ClusterStatus, Health, IssueCode
-from raftctl.planner import outlook
+from raftctl.planner import fault_tolerance
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync import explain
+from raftctl.status.advice import ADVICE, AWAY, FAILING, advice
+from raftctl.status.build import Answer, build_status
+from raftctl.status.model import ClusterStatus, Health, IssueCode
 from tests.support.member_facts import (
     UUIDS,
     cluster_state,
@@ -211,7 +211,7 @@ def test_a_large_cluster_takes_few_questions(monkeypatch: pytest.MonkeyPatch, sl
     asked, votes = [], explain.votes_without
     monkeypatch.setattr(explain, "votes_without", lambda *given: asked.append(1) or votes(*given))
     assert status(answers).failures_tolerated == tolerated
-    assert 0 < len(asked) <= len(answers) + outlook.SETS_MAX
+    assert 0 < len(asked) <= len(answers) + fault_tolerance.SETS_MAX
 
 
 @pytest.mark.parametrize(("lasts", "codes"), [(False, []), (True, [IssueCode.ACTION_FAILING])])
@@ -270,7 +270,7 @@ def test_a_group_member_without_its_controller_never_counts(silent_seconds: floa
     for name, answer in answers.items():
         if name != "db3" or silent_seconds:
             book.add(answer.report, state, 100.0 - (silent_seconds if name == "db3" else 0.0))
-    found = outlook.outlook(state, book.view(now=100.0, version_since=0.0, failover_since=0.0, hung_up={}))
+    found = fault_tolerance.outlook(state, book.view(now=100.0, version_since=0.0, failover_since=0.0, hung_up={}))
     assert (found.failures_tolerated, set(found.single_points)) == (0, {"db1", "db2"})
     assert all("depend on db3" in cause for cause in found.single_points.values())
 

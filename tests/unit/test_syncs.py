@@ -15,15 +15,15 @@ import pytest
 from raftctl.bootstrap.install import runtime
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.consensus.types import Entry, EntryKind, HardState
-from raftctl.controller.mysqld.disk import write_block
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchdog.watchdog import Watchdog, recall
+from raftctl.controller.watchers.disk import write_block
 from raftctl.durable_file import write_durably
-from raftctl.hosts import ssh
 from raftctl.hosts.local import LocalHost
+from raftctl.hosts.ssh import host
 from raftctl.member_files import clone_mark
-from raftctl.mysql import unacknowledged
-from raftctl.mysql.saved import new_copy
+from raftctl.mysql.binlog import unacknowledged
+from raftctl.mysql.binlog.saved import new_copy
 from raftctl.raftnode.wal import FILE_NAME, LOCK_NAME, Wal
 from tests.support import binlog_files as made
 from tests.support.syncs import recorded_syncs
@@ -66,7 +66,7 @@ def test_the_script_that_writes_over_ssh_syncs_in_the_same_order(tmp_path: Path)
     file = tmp_path / "target" / "file"
     file.parent.mkdir()
     show = 'echo "$2"; if test -d "$2"; then ls -A "$2"; else cat "$2"; fi'
-    draft, *rest = run_script(ssh._WRITE, str(file), "600", "8", data=b"content\n", sync=show, directory=tmp_path)
+    draft, *rest = run_script(host._WRITE, str(file), "600", "8", data=b"content\n", sync=show, directory=tmp_path)
     assert draft != str(file)
     assert rest == ["content", str(file.parent), "file"]
 

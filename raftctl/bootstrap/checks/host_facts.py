@@ -28,11 +28,11 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets, parse_config, parse_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.by_hand import RunState, read_state
-from raftctl.mysql.client import Connection, Endpoint
-from raftctl.mysql.errors import AccessDenied
+from raftctl.mysql.connection.client import Connection, Endpoint
+from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.observe.server_facts import ServerFacts, missing_privileges, mysql_facts, optional_privileges
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.server_facts import ServerFacts, missing_privileges, mysql_facts, optional_privileges
+from raftctl.mysql.replication.existing_setup import RunState, read_state
 from raftctl.secret import Secret
 
 GATHER_SECONDS = 120.0

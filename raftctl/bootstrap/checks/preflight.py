@@ -16,15 +16,15 @@ from raftctl.bootstrap.checks.server_checks import check_server, server_of
 from raftctl.bootstrap.checks.service import check_service
 from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
-from raftctl.cluster.issues import CERTIFICATE_WARNING_DAYS
 from raftctl.cluster.state import Engine
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.relations import even_number
 from raftctl.member_files.config import Secrets
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.requirements.row import Others
-from raftctl.mysql.server_facts import ServerFacts
-from raftctl.mysql.version import ServerVersion
+from raftctl.status.issues import CERTIFICATE_WARNING_DAYS
 
 
 def check_cluster(

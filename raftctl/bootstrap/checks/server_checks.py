@@ -8,11 +8,11 @@ from typing import Final
 from raftctl.bootstrap.checks.finding import Finding, Severity, passed
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.inventory.model import InventoryHost
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
 from raftctl.mysql.requirements.settings import CAN_WAIT, RESTART
 from raftctl.mysql.requirements.table import violations
-from raftctl.mysql.server_facts import ServerFacts
 
 # Bootstrap itself cannot work on a server that violates one of these rows. The others must not keep it from repairing
 # or upgrading a cluster that already runs.

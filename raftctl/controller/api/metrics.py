@@ -17,10 +17,10 @@ from prometheus_client.registry import Collector
 from raftctl.cluster.facts import CertificateFacts, MySQLState, Outlook, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import MySQLObservation, SemiSync
-from raftctl.cluster.status_model import ClusterStatus, Health
 from raftctl.controller.certificates import DAY_SECONDS
 from raftctl.controller.node import Node
 from raftctl.monitoring.failovers import FailoverCounter, Failovers
+from raftctl.status.model import ClusterStatus, Health
 
 logger = logging.getLogger(__name__)
 

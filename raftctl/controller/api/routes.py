@@ -29,8 +29,6 @@ from raftctl.cluster.request_bodies import (
     UndrainRequest,
 )
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.status import Answer, build_status
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
 from raftctl.controller.api.http_server import web
@@ -53,8 +51,10 @@ from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.inventory.fields import parse_duration
 from raftctl.migrations.old_names import with_old_fields
 from raftctl.planner.engines import rules_for
-from raftctl.planner.outlook import outlook_of_answers
+from raftctl.planner.fault_tolerance import outlook_of_answers
 from raftctl.planner.reports import news
+from raftctl.status.build import Answer, build_status
+from raftctl.status.model import ClusterStatus
 from raftctl.tls import Subject, peer_subject
 
 logger = logging.getLogger(__name__)

@@ -22,11 +22,11 @@ from raftctl.controller.coordination.committing import commit
 from raftctl.controller.coordination.messages import LeaseGrant, MemberRequest, PreStop, ShowCertificate, WriteHistory
 from raftctl.controller.coordination.operations import OperationResult, refused
 from raftctl.controller.process.tasks import wait_for
-from raftctl.planner.backoff import ReadmissionBackoff
 from raftctl.planner.engines import rules_for
-from raftctl.planner.hand_over import next_leaders
+from raftctl.planner.fault_tolerance import outlook
+from raftctl.planner.leadership_transfer import next_leaders
 from raftctl.planner.lease import may_be_granted
-from raftctl.planner.outlook import outlook
+from raftctl.planner.local.pacing import ReadmissionBackoff
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news

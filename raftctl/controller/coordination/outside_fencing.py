@@ -23,8 +23,8 @@ from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.process.tasks import in_background
 from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
-from raftctl.mysql.certificates import expect
-from raftctl.mysql.client import Endpoint, Password, connect
+from raftctl.mysql.connection.certificates import expect
+from raftctl.mysql.connection.client import Endpoint, Password, connect
 from raftctl.mysql.users import FENCER_USER
 from raftctl.planner.engines import rules_for
 

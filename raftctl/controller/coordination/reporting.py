@@ -126,7 +126,7 @@ class Reporter:
 def _for_peers(report: MemberReport) -> MemberReport:
     """Leave out the part of `gtid_purged` that no peer needs. On an old server it is half of the report.
 
-    With semi-sync, peers only ask which harmless transactions are purged (`planner.harmless.missing`)."""
+    With semi-sync, peers only ask which harmless transactions are purged (`planner.local.errant_repair.missing`)."""
     mysql, seen = report.mysql, report.observation
     if mysql is None or seen is None or seen.group is not None or not seen.gtid_purged:
         return report

@@ -1,4 +1,4 @@
-"""Run `after_promote` and `after_demote` on this host, one at a time. `planner.role_hooks` says when.
+"""Run `after_promote` and `after_demote` on this host, one at a time. `planner.local.role_hooks` says when.
 
 Nothing in a change of primary waits for them. A file remembers what is due, so a hook is not missed if the controller
 or the host dies. It runs a second time if its result was lost."""
@@ -24,8 +24,8 @@ from raftctl.controller.process.tasks import wait_for
 from raftctl.durable_file import write_durably
 from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.hook_launcher import Outcome
-from raftctl.planner import role_hooks as rules
-from raftctl.planner.role_hooks import AFTER_DEMOTE, AFTER_PROMOTE, RoleRecord, Standing
+from raftctl.planner.local import role_hooks as rules
+from raftctl.planner.local.role_hooks import AFTER_DEMOTE, AFTER_PROMOTE, RoleRecord, Standing
 
 logger = logging.getLogger(__name__)
 

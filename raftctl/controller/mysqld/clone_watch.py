@@ -17,7 +17,7 @@ import msgspec
 
 from raftctl.member_files import clone_mark
 from raftctl.member_files.clone_mark import Mark
-from raftctl.mysql.clone import DROP_DATA, CloneProgress
+from raftctl.mysql.replication.clone import DROP_DATA, CloneProgress
 
 STALL_SECONDS: Final = 60.0  # limit for no progress in a stage that needs the donor: its host may be down
 STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data and syncing new data can take long

@@ -13,7 +13,7 @@ from raftctl.cluster.state import Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.hosts.services import ServiceManager
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.secret import Secret
 
 

@@ -16,40 +16,32 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
-from raftctl.controller.mysqld.keeper import Keeper
-from raftctl.controller.mysqld.rehearsals import local_users
-from raftctl.controller.mysqld.server_certificates import AuthorityFiles, authority_name
-from raftctl.controller.mysqld.unsynced import UnsyncedRelayLog
 from raftctl.controller.mysqld_unit import pre_start_protocol
+from raftctl.controller.watchers.kept_data import Keeper
+from raftctl.controller.watchers.rehearsals import local_users
+from raftctl.controller.watchers.server_certificates import AuthorityFiles, authority_name
+from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import boot_id
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
-from raftctl.mysql import (
-    accounts,
-    blockers,
-    clone,
-    debian_account,
-    fencing,
-    kept_settings,
-    replication,
-    semisync,
-    variables,
-)
-from raftctl.mysql.client import Connection, at_admin_port, connect
-from raftctl.mysql.clone import AfterClone
+from raftctl.mysql import accounts, blockers, debian_account, fencing, kept_settings
+from raftctl.mysql.binlog.row_changes import commit_empty
+from raftctl.mysql.binlog.saved import Saved, save_transactions, saved_in
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection, at_admin_port, connect
+from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, StatementTimeout
+from raftctl.mysql.connection.sessions import WATCHER, end_own_sessions, kill
 from raftctl.mysql.erasing import Clearance
-from raftctl.mysql.errors import LockWaitTimeout, NotVerified, StatementTimeout
-from raftctl.mysql.harmless import commit_empty
-from raftctl.mysql.observe import observe
+from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import EngineProfile, profile_for
-from raftctl.mysql.replication import Source
-from raftctl.mysql.saved import Saved, save_transactions, saved_in
-from raftctl.mysql.sessions import WATCHER, end_own_sessions, kill
+from raftctl.mysql.replication import clone, replica, semisync
+from raftctl.mysql.replication.clone import AfterClone
+from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.users import ADMIN_USER
-from raftctl.planner import actions as do
-from raftctl.planner.proofs import Answer
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.proofs import Answer
 from raftctl.secret import Secret
 
 logger = logging.getLogger(__name__)
@@ -133,25 +125,25 @@ class ActionExecutor:
         seconds = STATEMENT_SECONDS
         match action:
             case do.StopReceiver():
-                replication.stop_receiver(conn, spare=self._spare(), timeout=seconds)
+                replica.stop_receiver(conn, spare=self._spare(), timeout=seconds)
             case do.StartReceiver():
-                replication.start_receiver(conn, timeout=seconds)
+                replica.start_receiver(conn, timeout=seconds)
             case do.StartApplier():
-                replication.start_applier(conn, timeout=seconds)
+                replica.start_applier(conn, timeout=seconds)
             case do.WaitApplied():
-                left = replication.unapplied(conn)
-                return None if replication.wait_applied(conn, left, timeout=APPLY_SLICE_SECONDS) else left
+                left = replica.unapplied(conn)
+                return None if replica.wait_applied(conn, left, timeout=APPLY_SLICE_SECONDS) else left
             case do.ForgetSource():
-                replication.forget_source(conn, timeout=seconds)
+                replica.forget_source(conn, timeout=seconds)
             case do.SyncRelayLog(each_event):
                 (self.unsynced.end if each_event else self.unsynced.begin)(conn, timeout=seconds)
             case do.CaughtUp():
                 self.unsynced.caught_up()
             case do.ClearDelay():
-                replication.clear_delay(conn, timeout=seconds)
+                replica.clear_delay(conn, timeout=seconds)
             case do.PointTo(primary, keeps_relay_log):
                 source = self._source(primary)
-                point = replication.point_receiver_to if keeps_relay_log else replication.point_to
+                point = replica.point_receiver_to if keeps_relay_log else replica.point_to
                 point(conn, source, timeout=seconds)
                 self._login.remember(source.password.reveal(), source.authority)
             case do.SetAcknowledging(on):
@@ -345,14 +337,14 @@ class ActionExecutor:
         """Delete the relay log. First keep a copy, unless the primary, which has `held`, is known to have all of it."""
         conn, state = self._open(), self._context.log.state
         channel = observe(conn).channel
-        replication.end_replication(conn, timeout=STATEMENT_SECONDS)
-        alone = replication.unapplied(conn) - held
+        replica.end_replication(conn, timeout=STATEMENT_SECONDS)
+        alone = replica.unapplied(conn) - held
         # After `force-members`, acknowledged writes may lie behind a tear, where MySQL does not see them.
         if alone or (state.may_lack_writes and channel and channel.is_torn):
             why = f"the relay log, with {alone.count() or 'perhaps'} transactions that {state.primary} lacks"
             keeper.keep_relay_log(conn, why, is_missed=bool(alone) and state.may_lack_writes)
         self._login.forget()  # RESET REPLICA also resets the heartbeat period: a PointTo must follow
-        replication.discard_relay_log(conn, held | alone, timeout=STATEMENT_SECONDS)
+        replica.discard_relay_log(conn, held | alone, timeout=STATEMENT_SECONDS)
 
     def executed(self) -> tuple[GTIDSet, GTIDSet]:
         """Return the GTIDs of all transactions that this mysqld has, and `gtid_purged`. Raises MySQLError.

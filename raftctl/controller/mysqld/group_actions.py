@@ -13,15 +13,16 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_record import GroupRecordFile
-from raftctl.controller.mysqld.server_certificates import AuthorityFiles
 from raftctl.controller.mysqld_unit import pre_start_protocol
+from raftctl.controller.watchers.server_certificates import AuthorityFiles
 from raftctl.errors import MySQLError
-from raftctl.mysql import fencing, group, group_clients, group_logs, variables
+from raftctl.mysql import fencing
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.binlog import BinlogError
-from raftctl.mysql.certificates import read_certificate
-from raftctl.mysql.client import Connection
-from raftctl.planner import actions as do
+from raftctl.mysql.binlog.reader import BinlogError
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.certificates import read_certificate
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.group import clients, logs, plugin
 from raftctl.planner.group.record import Entry, Foreign, bootstrapped
 from raftctl.planner.group.settings import (
     AUTHORITIES,
@@ -30,6 +31,7 @@ from raftctl.planner.group.settings import (
     online_settings,
     single_primary_mode,
 )
+from raftctl.planner.local import actions as do
 
 logger = logging.getLogger(__name__)
 
@@ -61,40 +63,40 @@ class GroupActions:
                     fencing.set_offline(conn, timeout=conn.timeout)
                 self._configure(conn)
                 self.record.change(lambda record: replace(record, entry=Entry.BOOTSTRAP, foreign=None))
-                group.found(conn, self._account(), timeout=START_SECONDS)
+                plugin.found(conn, self._account(), timeout=START_SECONDS)
             case do.JoinGroup():
                 if self._find_foreign(conn):
                     raise MySQLError("somebody has bootstrapped a second group on this server")
                 fencing.set_offline(conn, timeout=conn.timeout)
                 self._configure(conn)
                 self.record.change(lambda record: replace(record, entry=Entry.JOIN))
-                group.join(conn, self._account(), timeout=START_SECONDS)
+                plugin.join(conn, self._account(), timeout=START_SECONDS)
             case do.LeaveGroup():
-                group.leave(conn, timeout=LEAVE_SECONDS)
+                plugin.leave(conn, timeout=LEAVE_SECONDS)
                 self._find_foreign(conn)
             case do.HoldWrites():
-                group_clients.hold_writes(conn, timeout=conn.timeout)
+                clients.hold_writes(conn, timeout=conn.timeout)
             case do.UnlockAccounts(members):
-                return tuple(group_clients.unlock_accounts(conn, members, timeout=conn.timeout))
+                return tuple(clients.unlock_accounts(conn, members, timeout=conn.timeout))
             case do.EndTransactions():
-                ended = group_clients.end_transactions(conn, older_than_s=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
+                ended = clients.end_transactions(conn, older_than_s=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
                 return tuple(ended)
             case do.BecomePrimary():
                 own = variables.read(conn, "server_uuid")
-                group.set_primary(conn, own, running_transactions_s=RUNNING_TRANSACTIONS_S, timeout=PRIMARY_SECONDS)
+                plugin.set_primary(conn, own, running_transactions_s=RUNNING_TRANSACTIONS_S, timeout=PRIMARY_SECONDS)
             case do.ChangeGroupMode(single_primary):
-                group.change_mode(conn, single_primary=single_primary, timeout=MODE_SECONDS)
+                plugin.change_mode(conn, single_primary=single_primary, timeout=MODE_SECONDS)
             case do.ChangeGroupSettings(settings):
                 if AUTHORITIES in dict(settings).values():
                     self._authorities.file_for_all()
-                group.change_settings(conn, dict(settings), timeout=LEAVE_SECONDS)
+                plugin.change_settings(conn, dict(settings), timeout=LEAVE_SECONDS)
             case do.UseGroupAccount():
-                group.use_account(conn, self._account(), timeout=LEAVE_SECONDS)
+                plugin.use_account(conn, self._account(), timeout=LEAVE_SECONDS)
             case do.ForceGroup(offline):
                 if offline:
                     fencing.set_offline(conn, timeout=conn.timeout)
                 own = variables.read(conn, "group_replication_local_address")
-                group.force_members(conn, [own], timeout=FORCE_SECONDS)
+                plugin.force_members(conn, [own], timeout=FORCE_SECONDS)
         return None
 
     def foreign_gtids(self, conn: Connection) -> GTIDSet:
@@ -107,10 +109,8 @@ class GroupActions:
     def _find_foreign(self, conn: Connection) -> Foreign | None:
         """Return the second group in which this mysqld was, if any. Record which transactions it got there."""
         own = variables.read(conn, "server_uuid")
-        foreign = self.record.change(
-            partial(bootstrapped, server_uuid=own, origin=group_logs.last_bootstrap(conn))
-        ).foreign
-        if foreign is not None and foreign.gtids is None and not group.read_view(conn).members:
+        foreign = self.record.change(partial(bootstrapped, server_uuid=own, origin=logs.last_bootstrap(conn))).foreign
+        if foreign is not None and foreign.gtids is None and not plugin.read_view(conn).members:
             known = replace(foreign, gtids=str(self._logged_in(conn, foreign)))
             self.record.change(lambda record: replace(record, foreign=known))
             return known
@@ -119,7 +119,7 @@ class GroupActions:
     def _logged_in(self, conn: Connection, foreign: Foreign) -> GTIDSet:
         try:
             if files := pre_start_protocol.remembered(self._context.directory):
-                return group_logs.logged_since(files, foreign.origin)
+                return logs.logged_since(files, foreign.origin)
         except (BinlogError, OSError) as error:
             logger.warning("cannot tell which transactions are from the second group: %s", error)
         return GTIDSet.parse(variables.read(conn, "gtid_executed")) - self._context.log.state.required_gtids
@@ -135,7 +135,7 @@ class GroupActions:
         addresses = group_addresses(state)
         own = addresses.pop(me)
         seeds = sorted(addresses, key=lambda name: name != state.primary)  # another one might be in a second group
-        settings = group.GroupSettings(
+        settings = plugin.GroupSettings(
             group_name=name_of_group(state, self._context.cluster_id),
             local_address=own,
             group_seeds=",".join(addresses[name] for name in seeds) or own,
@@ -143,9 +143,9 @@ class GroupActions:
             communication_stack="XCOM" if state.xcom_addresses else "MYSQL",
             single_primary_mode=single_primary_mode(state),
         )
-        group.configure(conn, settings, online_settings(state, me), timeout=LEAVE_SECONDS)
+        plugin.configure(conn, settings, online_settings(state, me), timeout=LEAVE_SECONDS)
 
-    def _account(self) -> group.GroupAccount:
+    def _account(self) -> plugin.GroupAccount:
         me = self._context.members()[self._context.me]
         user = replication_user(me.name)
-        return group.GroupAccount(user, self._context.password(user, me.uid))
+        return plugin.GroupAccount(user, self._context.password(user, me.uid))

@@ -15,10 +15,10 @@ import msgspec
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.durable_file import write_durably
 from raftctl.formats import from_stored, to_stored
-from raftctl.mysql.admin_port import FILES
-from raftctl.mysql.group_logs import ORIGINS_PER_SECOND
+from raftctl.mysql.connection.admin_port import FILES
+from raftctl.mysql.group.logs import ORIGINS_PER_SECOND
 from raftctl.planner.group.record import GroupRecord, annotated, observed, with_hold, without_origins
-from raftctl.planner.memory import ProbeResult
+from raftctl.planner.local.memory import ProbeResult
 
 logger = logging.getLogger(__name__)
 

@@ -19,15 +19,15 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.readers import Reader
 from raftctl.errors import MySQLError
 from raftctl.hosts.dying_process import is_dying, watch_threads
-from raftctl.mysql.client import Connection, Endpoint, connect, connect_aside
-from raftctl.mysql.clone import CloneProgress, clone_progress
-from raftctl.mysql.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
-from raftctl.mysql.files import ServerFiles, server_files
-from raftctl.mysql.group import avoid_privilege_lock, read_view
-from raftctl.mysql.observe import PurgedCache
-from raftctl.mysql.readers import identify
-from raftctl.mysql.running_facts import with_by_hand
-from raftctl.planner.memory import ProbeResult
+from raftctl.mysql.connection.client import Connection, Endpoint, connect, connect_aside
+from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
+from raftctl.mysql.group.plugin import avoid_privilege_lock, read_view
+from raftctl.mysql.observe.files import ServerFiles, server_files
+from raftctl.mysql.observe.probe import PurgedCache
+from raftctl.mysql.observe.readers import identify
+from raftctl.mysql.observe.running_facts import with_by_hand
+from raftctl.mysql.replication.clone import CloneProgress, clone_progress
+from raftctl.planner.local.memory import ProbeResult
 
 PROBE_SECONDS: Final = 1.0
 # Longer in a MySQL group: a timeout forces a new login, which fails while a CREATE USER waits for a lost majority.

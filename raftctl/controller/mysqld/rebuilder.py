@@ -22,18 +22,18 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.clone_watch import BLOCKED_SECONDS, CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
-from raftctl.controller.mysqld.keeper import Keeper
+from raftctl.controller.watchers.kept_data import Keeper
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
-from raftctl.mysql.binlog import BinlogError
+from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.blockers import free_clone
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.clone import CloneProgress, discard_prepared_xa
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import NotVerified
 from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
-from raftctl.mysql.errors import NotVerified
-from raftctl.planner import actions as do
+from raftctl.mysql.replication.clone import CloneProgress, discard_prepared_xa
 from raftctl.planner.high_water import Held
-from raftctl.planner.memory import ProbeResult
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import ProbeResult
 
 logger = logging.getLogger(__name__)
 

@@ -1,6 +1,6 @@
 """Configure this host's mysqld as the cluster has decided.
 
-A loop probes mysqld, plans actions (`planner.memory`), and runs them. Probes, actions and fencing
+A loop probes mysqld, plans actions (`planner.local.memory`), and runs them. Probes, actions and fencing
 each have their own thread and connections. So fencing never waits for a probe or an action."""
 
 from __future__ import annotations
@@ -20,41 +20,41 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase, ServerCertificate
 from raftctl.controller.fencing import FencingEscalation
-from raftctl.controller.mysqld import held_file
 from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.mysqld.corruption import CorruptionWatch
-from raftctl.controller.mysqld.disk import DiskWatch
-from raftctl.controller.mysqld.errant import ErrantWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
-from raftctl.controller.mysqld.failsafe_keeper import FailsafeKeeper
 from raftctl.controller.mysqld.fencer import Fencer
-from raftctl.controller.mysqld.first_write import record_first_write
-from raftctl.controller.mysqld.fitness import FitnessWatch
-from raftctl.controller.mysqld.harmless import HarmlessWatch
-from raftctl.controller.mysqld.keeper import Keeper
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
-from raftctl.controller.mysqld.progress import ProgressWatch
 from raftctl.controller.mysqld.rebuilder import Rebuilder
-from raftctl.controller.mysqld.rehearsals import Rehearsals
-from raftctl.controller.mysqld.server_certificates import AuthorityFiles, CertificateWatch
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
-from raftctl.controller.vip.keeper import VipKeeper
+from raftctl.controller.vip.in_controller import VipKeeper
+from raftctl.controller.watchers import high_water
+from raftctl.controller.watchers.corruption import CorruptionWatch
+from raftctl.controller.watchers.disk import DiskWatch
+from raftctl.controller.watchers.errant import ErrantWatch
+from raftctl.controller.watchers.errant_repair import HarmlessWatch
+from raftctl.controller.watchers.failsafe import FailsafeKeeper
+from raftctl.controller.watchers.first_write import record_first_write
+from raftctl.controller.watchers.fitness import FitnessWatch
+from raftctl.controller.watchers.kept_data import Keeper
+from raftctl.controller.watchers.progress import ProgressWatch
+from raftctl.controller.watchers.rehearsals import Rehearsals
+from raftctl.controller.watchers.server_certificates import AuthorityFiles, CertificateWatch
 from raftctl.errors import HostError, MySQLError
-from raftctl.mysql.clone import CloneProgress
-from raftctl.mysql.errors import LockWaitTimeout
-from raftctl.mysql.files import ServerFiles, directories_of
-from raftctl.mysql.group import prove_commit
-from raftctl.mysql.saved import newest
-from raftctl.planner import actions as do
+from raftctl.mysql.binlog.saved import newest
+from raftctl.mysql.connection.errors import LockWaitTimeout
+from raftctl.mysql.group.plugin import prove_commit
+from raftctl.mysql.observe.files import ServerFiles, directories_of
+from raftctl.mysql.replication.clone import CloneProgress
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.overtaken import why_to_end
 from raftctl.planner.lease import Lease
-from raftctl.planner.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.pace import STEADY_SECONDS
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.pace import STEADY_SECONDS
+from raftctl.planner.local.proofs import Answer
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.proofs import Answer
 from raftctl.planner.reports import news
 from raftctl.planner.view import UP_STATES
 
@@ -104,7 +104,7 @@ class MysqldReconciler:
         self._disk = DiskWatch(clock=context.clock)
         self._disk_waits = 0.0
         self._last = ProbeResult(0, state=MySQLState.UNKNOWN)
-        self._memory = Memory(context.me, context.clock(), held=held_file.load(context.directory))
+        self._memory = Memory(context.me, context.clock(), held=high_water.load(context.directory))
         self._running: do.Action | None = None
         self._opened_epoch: int | None = None  # until a probe has a result
 
@@ -281,7 +281,7 @@ class MysqldReconciler:
         await self._executor.unsynced.keep_synced(lambda: self._last.observation)
 
     async def keep_held_saved(self) -> None:
-        await held_file.keep_saved(self._context.directory, lambda: self._memory.high_water.held)
+        await high_water.keep_saved(self._context.directory, lambda: self._memory.high_water.held)
 
     async def leave(self) -> None:
         """Before the controller stops: if mysqld has stopped, sync its relay log. The host may shut down next."""

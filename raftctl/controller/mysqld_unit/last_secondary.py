@@ -12,9 +12,9 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
-from raftctl.mysql.certificates import expect
-from raftctl.mysql.client import Endpoint, Password, connect
-from raftctl.mysql.group import read_view
+from raftctl.mysql.connection.certificates import expect
+from raftctl.mysql.connection.client import Endpoint, Password, connect
+from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.users import FENCER_USER
 
 CALL_SECONDS: Final = 2.0

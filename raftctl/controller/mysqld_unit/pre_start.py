@@ -37,9 +37,11 @@ from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
 from raftctl.migrations.old_names import GATE_OPEN
-from raftctl.mysql import clone_leftovers, persisted, unacknowledged
-from raftctl.mysql.binlog import BinlogError, Unreadable, open_binlog
-from raftctl.mysql.files import ServerFiles
+from raftctl.mysql import persisted
+from raftctl.mysql.binlog import unacknowledged
+from raftctl.mysql.binlog.reader import BinlogError, Unreadable, open_binlog
+from raftctl.mysql.observe.files import ServerFiles
+from raftctl.mysql.replication import clone_leftovers
 from raftctl.planner.pre_start import Start, Wait
 
 POLL_SECONDS: Final = 0.05

@@ -12,8 +12,8 @@ import msgspec
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.formats import to_stored
-from raftctl.mysql.admin_port import FILES
-from raftctl.mysql.files import ServerFiles
+from raftctl.mysql.connection.admin_port import FILES
+from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.pre_start import Start, Wait
 
 SOCKET = "pre-start.sock"

@@ -27,10 +27,10 @@ from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import Unit, pause
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
-from raftctl.mysql import group
-from raftctl.mysql.client import connect
-from raftctl.mysql.errors import ServerGone
-from raftctl.mysql.observe import observe
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import ServerGone
+from raftctl.mysql.group import plugin
+from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.users import ADMIN_USER, FENCER_USER
 
 CALL_SECONDS: Final = 2.0
@@ -173,9 +173,9 @@ class _PlannedStop:
             return False
         try:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                if not group.read_view(conn).has_majority:
+                if not plugin.read_view(conn).has_majority:
                     return False
-                group.leave(conn, timeout=LEAVE_SECONDS)
+                plugin.leave(conn, timeout=LEAVE_SECONDS)
         except MySQLError:
             return False
         return self._is_closed()

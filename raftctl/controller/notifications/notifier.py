@@ -16,13 +16,7 @@ from typing import Final
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, Outlook
-from raftctl.cluster.notifications import marks, wording
-from raftctl.cluster.notifications.from_status import BRIEF_SECONDS
-from raftctl.cluster.notifications.model import Message
-from raftctl.cluster.notifications.quorum import QuorumTeller
-from raftctl.cluster.notifications.teller import Look, Teller
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.status import Answer, build_status
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.node import Node
 from raftctl.controller.notifications.outages import Outages
@@ -31,7 +25,13 @@ from raftctl.controller.notifications.receivers import Receiver, receivers_of
 from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import ROUND_SECONDS, rest, wait_for
 from raftctl.inventory.notify_settings import Receivers
+from raftctl.notifications import marks, wording
+from raftctl.notifications.from_status import BRIEF_SECONDS
+from raftctl.notifications.model import Message
+from raftctl.notifications.quorum import QuorumTeller
+from raftctl.notifications.scheduler import Look, Teller
 from raftctl.planner.reports import news
+from raftctl.status.build import Answer, build_status
 
 logger = logging.getLogger(__name__)
 

@@ -8,9 +8,9 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from raftctl.cluster.notifications.model import Bookmark, Message
 from raftctl.controller.notifications.receivers import Receiver
 from raftctl.controller.process.tasks import wait_for
+from raftctl.notifications.model import Bookmark, Message
 
 logger = logging.getLogger(__name__)
 

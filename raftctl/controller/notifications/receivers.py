@@ -11,7 +11,6 @@ from functools import partial
 from typing import Final
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.notifications.model import Message
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.notifications import sending
@@ -19,6 +18,7 @@ from raftctl.controller.notifications.apprise_process import DEADLINE_SECONDS
 from raftctl.controller.process.tasks import in_background, in_own_thread
 from raftctl.inventory.notify_settings import Receivers, url_name
 from raftctl.member_files.notify import ON_EVENT
+from raftctl.notifications.model import Message
 from raftctl.secret import Secret
 
 WAIT_SECONDS: Final = DEADLINE_SECONDS + 10.0  # a stalled disk can keep the process from starting

@@ -9,9 +9,9 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 
-from raftctl.cluster.notifications import wording
-from raftctl.cluster.notifications.model import Message
 from raftctl.controller.notifications import apprise_process
+from raftctl.notifications import wording
+from raftctl.notifications.model import Message
 from raftctl.secret import Secret
 
 Job = tuple[Secret, Message | None]  # without a message, the URL is only checked

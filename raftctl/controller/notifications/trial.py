@@ -6,13 +6,13 @@ import asyncio
 import time
 from pathlib import Path
 
-from raftctl.cluster.notifications import wording
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.notifications.receivers import receivers_of
 from raftctl.member_files.config import load
 from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.notify import load_receivers
+from raftctl.notifications import wording
 
 
 def send_trial(config_path: Path) -> dict[str, str | None]:

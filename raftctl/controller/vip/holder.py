@@ -18,9 +18,9 @@ from raftctl.controller.vip.files import VipFiles
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts import addresses, neighbours, tcp_sockets
 from raftctl.hosts.vip_survey import INTERFACE, obstacles
-from raftctl.mysql.client import Endpoint, connect
-from raftctl.mysql.serving import end_sessions_from
-from raftctl.mysql.sessions import WATCHER
+from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.mysql.observe.serving import end_sessions_from
 
 logger = logging.getLogger(__name__)
 

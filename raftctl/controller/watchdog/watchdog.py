@@ -29,7 +29,7 @@ from raftctl.controller.fencing import Fenced, FencingEscalation, belongs_in_his
 from raftctl.controller.process import clock
 from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.vip.files import VipFiles
-from raftctl.controller.vip.stand_in import StandIn
+from raftctl.controller.vip.in_watchdog import StandIn
 from raftctl.controller.watchdog.password import WatchdogPassword
 from raftctl.controller.watchdog.protocol import (
     DATAGRAM_BYTES_MAX,
@@ -46,7 +46,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.hosts.unit_restarter import UnitRestarter
-from raftctl.mysql.sessions import WATCHER
+from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.users import ADMIN_USER
 
 logger = logging.getLogger(__name__)

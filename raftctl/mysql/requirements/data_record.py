@@ -10,7 +10,7 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.mysql.running_facts import IDEMPOTENT
+from raftctl.mysql.observe.running_facts import IDEMPOTENT
 
 replace = msgspec.structs.replace
 

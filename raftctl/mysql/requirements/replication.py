@@ -6,9 +6,9 @@ from typing import Final
 
 from raftctl.cluster.readers import outsiders
 from raftctl.cluster.state import Engine, MemberRole
+from raftctl.mysql.observe.running_facts import LOSSY
+from raftctl.mysql.observe.server_facts import REPLICATION_FILTERS, filter_texts
 from raftctl.mysql.requirements.row import NOT_PROMOTABLE, REFUSE, WARN, Others, Section, Seen, Server
-from raftctl.mysql.running_facts import LOSSY
-from raftctl.mysql.server_facts import REPLICATION_FILTERS, filter_texts
 
 ROWS: Final = Section("Replication")
 

@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import MySQLError
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import EngineProfile
 from raftctl.mysql.server_config import When
-from raftctl.mysql.server_facts import ServerFacts
-from raftctl.mysql.version import ServerVersion
 
 
 class Consequence(enum.StrEnum):

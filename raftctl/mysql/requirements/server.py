@@ -6,9 +6,9 @@ from typing import Final
 
 from raftctl.cluster.state import Engine
 from raftctl.errors import MySQLError
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.requirements.row import REFUSE, REPAIR, RUN_BOOTSTRAP, WARN, Others, Section, Seen, Server
 from raftctl.mysql.server_config import PLUGINS
-from raftctl.mysql.version import ServerVersion
 
 ROWS: Final = Section("The server")
 VERSION: Final = "supported-version"

@@ -6,10 +6,10 @@ import functools
 from typing import Final
 
 from raftctl.cluster.state import Engine
+from raftctl.mysql.connection.version import MINIMUM
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import REPAIR, RUN_BOOTSTRAP, Others, Requirement, Section, Seen, Server
 from raftctl.mysql.server_config import Setting, When, member_settings
-from raftctl.mysql.version import MINIMUM
 
 CAN_WAIT: Final = (When.RESTART_LATER, When.RESTART_REPLICA)  # the cluster works until mysqld's next start
 RESTART: Final = "restart mysqld: its option file has the right value"

@@ -37,13 +37,13 @@ from raftctl.planner.group.views import (
     silent_members,
     unattended_seconds,
 )
-from raftctl.planner.harmless import dispensable
 from raftctl.planner.high_water import would_lose
+from raftctl.planner.local.errant_repair import dispensable
+from raftctl.planner.local.stalls import HANGING_SECONDS
+from raftctl.planner.member_changes import keep_members, replace_primary
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.rehearsal import failures_in
-from raftctl.planner.stalls import HANGING_SECONDS
-from raftctl.planner.upkeep import keep_members, replace_primary
 from raftctl.planner.view import ClusterView, disk_stall
 
 # The time that a group gets to regain its majority. After a 30 s network outage, MySQL needed 25 s; founding took 5 s.

@@ -16,7 +16,9 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.planner.actions import (
+from raftctl.planner.group.awaited import is_awaited, must_free_applier
+from raftctl.planner.group.settings import single_primary_mode, wrong_settings
+from raftctl.planner.local.actions import (
     Action,
     AskPrimary,
     BecomePrimary,
@@ -44,13 +46,11 @@ from raftctl.planner.actions import (
     UnlockAccounts,
     UseGroupAccount,
 )
-from raftctl.planner.group.awaited import is_awaited, must_free_applier
-from raftctl.planner.group.settings import single_primary_mode, wrong_settings
+from raftctl.planner.local.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
 from raftctl.planner.semi_sync.housekeeping import check_accounts, keep_next_start, keep_settings
 from raftctl.planner.semi_sync.replica import DIVERGED, GIVEN_UP
-from raftctl.planner.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s

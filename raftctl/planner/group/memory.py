@@ -1,6 +1,6 @@
 """What a controller remembers about its member of a MySQL group: what fails again, and for how long.
 
-`planner.memory.Memory` calls this module. Times are monotonic seconds."""
+`planner.local.memory.Memory` calls this module. Times are monotonic seconds."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.actions import Action, FoundGroup, HoldWrites, JoinGroup, LeaveGroup
 from raftctl.planner.group.local import is_closing
+from raftctl.planner.local.actions import Action, FoundGroup, HoldWrites, JoinGroup, LeaveGroup
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalContext
-from raftctl.planner.stalls import HANGING_SECONDS
 
 STARTING_SECONDS: Final = 300.0  # a long relay log delays mysqld's first answer, and does so again after a kill
 LAST_MEMBER_SECONDS: Final = 300.0  # after a kill, a member without a majority needs the lost members to go on

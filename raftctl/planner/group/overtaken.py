@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.actions import Action, ForceGroup, FoundGroup, JoinGroup
+from raftctl.planner.local.actions import Action, ForceGroup, FoundGroup, JoinGroup
 
 
 def why_to_end(running: Action | None, state: ClusterState) -> str | None:

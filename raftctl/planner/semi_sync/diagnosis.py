@@ -12,13 +12,13 @@ from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.forced import continue_without
 from raftctl.planner.high_water import committed, would_lose
+from raftctl.planner.local.stalls import STALL_SECONDS
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.forgetting import has_forgotten
 from raftctl.planner.semi_sync.lost_writes import lost_writes
 from raftctl.planner.semi_sync.replica import DIVERGED
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
-from raftctl.planner.stalls import STALL_SECONDS
 from raftctl.planner.view import ClusterView, disk_stall, receives
 
 SHUT_OUT_SECONDS = GRACE_SECONDS - 1  # shorter, so that these replicas are still in the sync set

@@ -16,8 +16,9 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.forced import choose_data
-from raftctl.planner.harmless import dispensable
 from raftctl.planner.high_water import accepting_loss, committed, would_lose
+from raftctl.planner.local.errant_repair import dispensable
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.refusal import Reason, Refusal, paused_text
 from raftctl.planner.rehearsal import failures
 from raftctl.planner.semi_sync.diagnosis import (
@@ -32,7 +33,6 @@ from raftctl.planner.semi_sync.diagnosis import (
 )
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
 from raftctl.planner.semi_sync.sync_set import is_to_go
-from raftctl.planner.stalls import HANGING_SECONDS
 from raftctl.planner.view import ClusterView
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.actions import (
+from raftctl.planner.local.actions import (
     Action,
     AskPrimary,
     CaughtUp,

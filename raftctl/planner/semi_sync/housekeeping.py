@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.actions import (
+from raftctl.planner.local.actions import (
     Action,
     CheckAccounts,
     FreeApplier,

@@ -8,6 +8,7 @@ from raftctl.cluster.commands import AnyCommand, CompletePromotion
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.lease import better_leaders
+from raftctl.planner.member_changes import keep_members
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.diagnosis import hearing
@@ -17,7 +18,6 @@ from raftctl.planner.semi_sync.membership import held_in_sync_set, membership_ru
 from raftctl.planner.semi_sync.promotion import reconsider_target
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
-from raftctl.planner.upkeep import keep_members
 from raftctl.planner.view import ClusterView
 
 

@@ -6,7 +6,7 @@ import msgspec
 
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.actions import (
+from raftctl.planner.local.actions import (
     Action,
     BecomeSource,
     CaughtUp,

@@ -8,7 +8,7 @@ from raftctl.cluster.commands import Cause
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.planner.actions import (
+from raftctl.planner.local.actions import (
     Action,
     AskPrimary,
     ClearDelay,

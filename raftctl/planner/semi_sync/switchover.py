@@ -18,7 +18,7 @@ from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.harmless import dispensable
+from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
 from raftctl.planner.rehearsal import can_serve, failures_in
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftctl.errors import MySQLError, RaftctlError
-from raftctl.mysql.client import Connection, connect
+from raftctl.mysql.connection.client import Connection, connect
 from tests.chaos.administrator.promises import Check, Rows
 from tests.chaos.outcome import data_members, root_of
 from tests.support.stage import Stage

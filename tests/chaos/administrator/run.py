@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from tests.chaos.administrator import access, files, statements, variables
 from tests.chaos.administrator.rows import CREATE_TABLE, Ledger, MarkingWriter
 from tests.chaos.administrator.scene import Kind

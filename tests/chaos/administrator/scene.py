@@ -11,8 +11,8 @@ from typing import Final
 
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.services import Unit
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.errors import ReadOnly
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import ReadOnly
 from raftctl.sandbox.base import Target
 from tests.chaos.administrator.rows import Ledger, note_destruction
 from tests.chaos.outcome import data_members, root_of

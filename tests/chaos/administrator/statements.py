@@ -8,7 +8,7 @@ import uuid
 from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection
+from raftctl.mysql.connection.client import Connection
 from tests.chaos.administrator.rows import TABLE
 from tests.chaos.administrator.scene import Kind, Refused, Scene
 from tests.chaos.administrator.statement_table import STATEMENTS, Statement

@@ -10,8 +10,8 @@ from typing import Final
 
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
-from raftctl.mysql.client import Connection
-from raftctl.mysql.errors import ServerGone
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import ServerGone
 from tests.chaos.administrator.scene import Kind, Refused, Scene
 
 PREFIX: Final = "variable:"

@@ -12,7 +12,7 @@ import pytest
 
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import failures
-from raftctl.bootstrap.give_back import give_back
+from raftctl.bootstrap.original_settings import give_back
 from raftctl.bootstrap.run import bootstrap, examine
 from raftctl.bootstrap.set_up import stop_units
 from raftctl.client.waiting import on_all

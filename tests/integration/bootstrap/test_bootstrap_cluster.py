@@ -30,7 +30,7 @@ from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory, InventoryHost
-from raftctl.mysql.client import Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.client import Endpoint, connect, unverified_tls
 from raftctl.sandbox.application import create_application
 from raftctl.sandbox.cluster import Sandbox, Target
 from raftctl.sandbox.distribution import MySQLDistribution

@@ -10,7 +10,7 @@ from raftctl.bootstrap import formation
 from raftctl.client.api import ApiClient
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.load import parse_inventory
-from raftctl.mysql.observe import observe
+from raftctl.mysql.observe.probe import observe
 from tests.support.mysql_members import MySQLMember, start_members, values
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import pymysql
 import pytest
 
-from raftctl.cli.history import newest
+from raftctl.cli.commands.history import newest
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.cluster import Sandbox
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape

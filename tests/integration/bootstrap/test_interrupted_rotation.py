@@ -15,7 +15,7 @@ from raftctl.client.mysql_login import own_endpoint
 from raftctl.errors import MySQLError
 from raftctl.member_files.config import load_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape

@@ -19,7 +19,7 @@ from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import create_admin
-from raftctl.mysql.client import Endpoint, connect
+from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.users import ADMIN_USER
 from raftctl.sandbox.host import SandboxHost
 from raftctl.secret import Secret

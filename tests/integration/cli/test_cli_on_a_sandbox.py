@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 
-from raftctl.cli.demo import print_evidence
-from raftctl.cli.status_view import summary_text
-from raftctl.cluster.status_model import ClusterStatus
+from raftctl.cli.commands.demo import print_evidence
+from raftctl.cli.views.status import summary_text
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.writer import Writer
+from raftctl.status.model import ClusterStatus
 from tests.support.sandboxes import query
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from raftctl.cluster.facts import MySQLState, Outlook
 from raftctl.cluster.state import Pause
-from raftctl.cluster.status_model import Issue, IssueCode
 from raftctl.controller.api.metrics import render
 from raftctl.monitoring.alerts import rules
 from raftctl.monitoring.failovers import Failover, Failovers
+from raftctl.status.model import Issue, IssueCode
 from tests.support.fake_controllers import make_credentials
 from tests.support.member_facts import (
     cluster_state,

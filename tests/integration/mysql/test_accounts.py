@@ -9,14 +9,14 @@ import pytest
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, fencing
 from raftctl.mysql.accounts import ADMIN_HOSTS, ADMIN_PRIVILEGES, FENCER_PRIVILEGES, READER_TABLES
-from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
-from raftctl.mysql.errors import AccessDenied
-from raftctl.mysql.files import server_files
+from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.kept_settings import restore
-from raftctl.mysql.observe import observe
-from raftctl.mysql.replication import stop_replica
-from raftctl.mysql.semisync import flush_pending_acks, waiting_sessions
-from raftctl.mysql.sessions import kill
+from raftctl.mysql.observe.files import server_files
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.replica import stop_replica
+from raftctl.mysql.replication.semisync import flush_pending_acks, waiting_sessions
 from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import (

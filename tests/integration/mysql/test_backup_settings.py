@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.mysql.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.mysqld import greets
 from raftctl.secret import Secret

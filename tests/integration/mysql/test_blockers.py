@@ -9,10 +9,10 @@ import pytest
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.accounts import keep_accounts, lock_exactly, remote_users, replication_user
 from raftctl.mysql.blockers import end_queries, free_accounts, free_applier, free_writers
-from raftctl.mysql.client import Connection
-from raftctl.mysql.errors import LockWaitTimeout
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import LockWaitTimeout
 from raftctl.mysql.fencing import set_super_read_only, stop_writes
-from raftctl.mysql.replication import forget_source, point_to, wait_applied
+from raftctl.mysql.replication.replica import forget_source, point_to, wait_applied
 from tests.support.mysql_members import (
     DEADLINE_S,
     PASSWORD,

@@ -12,13 +12,13 @@ import pytest
 
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
-from raftctl.hosts.bridge import as_socket
-from raftctl.mysql import clone, replication
-from raftctl.mysql.certificates import authority_file, expect, read_certificate
-from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
+from raftctl.hosts.ssh.bridge import as_socket
+from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate
+from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.errors import ConnectFailed, UnknownServer
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.errors import ConnectFailed, UnknownServer
-from raftctl.mysql.observe import observe
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication import clone, replica
 from tests.support.impostor import Impostor
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, executed, start_members, wait_receiving
 from tests.support.mysqld import MySQLFactory
@@ -97,15 +97,15 @@ def test_replication_and_clone_send_no_password_to_an_impostor(mysqld_factory: M
     with db2.admin() as admin, Impostor(tmp_path) as impostor:
         stranger = dataclasses.replace(source, port=impostor.port)
         wait_until(lambda: executed(db2) == executed(db1), what="db2 to apply all")
-        replication.point_to(admin, stranger, timeout=DEADLINE_S)
-        replication.start_receiver(admin, timeout=DEADLINE_S)
+        replica.point_to(admin, stranger, timeout=DEADLINE_S)
+        replica.start_receiver(admin, timeout=DEADLINE_S)
         wait_until(lambda: impostor.visits >= 2, what="the replica to try again")
         assert "certificate verify failed" in receiver_error(admin)
         with pytest.raises(MySQLError, match="3862"):  # ER_CLONE_DONOR
             clone.clone_from(admin, stranger, clear(NOTHING), timeout=DEADLINE_S)
         assert impostor.received == b""
-        replication.point_to(admin, source, timeout=DEADLINE_S)
-        replication.start_receiver(admin, timeout=DEADLINE_S)
+        replica.point_to(admin, source, timeout=DEADLINE_S)
+        replica.start_receiver(admin, timeout=DEADLINE_S)
         wait_receiving(admin)
 
 
@@ -116,9 +116,9 @@ def test_a_replica_reads_the_authority_anew_at_each_attempt(mysqld_factory: MySQ
     renewed = new_pair("db1")
     with db1.root() as root, db2.admin() as admin:
         wait_until(lambda: executed(db2) == executed(db1), what="db2 to apply all")
-        replication.point_to(admin, db1.as_source_of(db2, authority=file.name), timeout=DEADLINE_S)
+        replica.point_to(admin, db1.as_source_of(db2, authority=file.name), timeout=DEADLINE_S)
         install(root, tmp_path, renewed)
-        replication.start_receiver(admin, timeout=DEADLINE_S)
+        replica.start_receiver(admin, timeout=DEADLINE_S)
         wait_until(lambda: "certificate verify failed" in receiver_error(admin), what="db2 to refuse the certificate")
         file.write_bytes(authority_file(shown_by(db1)))
         wait_receiving(admin)

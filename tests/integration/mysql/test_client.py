@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
-from raftctl.mysql.errors import (
+from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.errors import (
     AccessDenied,
     ConnectFailed,
     ConnectionLost,
@@ -26,7 +26,7 @@ from raftctl.mysql.errors import (
     StatementTimeout,
     TooManyConnections,
 )
-from raftctl.mysql.files import server_files
+from raftctl.mysql.observe.files import server_files
 from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, start_members, wait_until_alone

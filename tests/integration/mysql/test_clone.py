@@ -9,10 +9,10 @@ import pytest
 
 from raftctl.controller import kept_files
 from raftctl.errors import MySQLError
-from raftctl.mysql.clone import AfterClone, clone_from, clone_progress, is_cloning, was_refused
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.files import server_files
-from raftctl.mysql.observe import observe
+from raftctl.mysql.observe.files import server_files
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.clone import AfterClone, clone_from, clone_progress, is_cloning, was_refused
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, follow, start_members, values
 from tests.support.mysqld import MySQLFactory

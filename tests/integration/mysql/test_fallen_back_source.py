@@ -14,12 +14,12 @@ from typing import Any, cast
 import pytest
 
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.client import Connection
-from raftctl.mysql.observe import observe
-from raftctl.mysql.replication import start_receiver, stop_receiver
-from raftctl.mysql.semisync import waiting_sessions
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.sessions import end_sessions_of
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.replica import start_receiver, stop_receiver
+from raftctl.mysql.replication.semisync import waiting_sessions
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
-from raftctl.mysql.sessions import end_sessions_of
 from tests.support.mysql_members import DEADLINE_S, Writers, start_members, wait_for_acks
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.mysql.errors import (
+from raftctl.mysql.connection.errors import (
     ConnectionLost,
     LockWaitTimeout,
     OfflineMode,
@@ -12,8 +12,8 @@ from raftctl.mysql.errors import (
     StatementTimeout,
 )
 from raftctl.mysql.fencing import end_client_sessions, set_offline, set_super_read_only, stop_writes
-from raftctl.mysql.observe import observe
-from raftctl.mysql.semisync import waiting_sessions
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.semisync import waiting_sessions
 from tests.support.mysql_members import (
     DEADLINE_S,
     MySQLMember,

@@ -17,11 +17,11 @@ from raftctl.controller.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import Unit
-from raftctl.mysql import admin_port
-from raftctl.mysql.client import Connection, Endpoint, connect
-from raftctl.mysql.errors import ConnectFailed, ConnectionLost, ConnectTimeout
+from raftctl.mysql.connection import admin_port
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.errors import ConnectFailed, ConnectionLost, ConnectTimeout
 from raftctl.mysql.fencing import is_read_only
-from raftctl.mysql.semisync import waiting_sessions
+from raftctl.mysql.replication.semisync import waiting_sessions
 from raftctl.mysql.users import ADMIN_USER
 from tests.support.mysql_members import (
     DEADLINE_S,

@@ -8,9 +8,9 @@ from unittest import mock
 
 import pytest
 
-from raftctl.controller.mysqld import first_write
-from raftctl.mysql.client import Endpoint, connect
-from raftctl.mysql.observe import observe
+from raftctl.controller.watchers import first_write
+from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.observe.probe import observe
 from raftctl.secret import Secret
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until

@@ -20,11 +20,11 @@ from raftctl.controller.mysqld.observer import Observer
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import lock_exactly, unlogged_and_writable
 from raftctl.mysql.blockers import free_applier, free_writers
-from raftctl.mysql.client import connect
-from raftctl.mysql.errors import ConnectionLost, ConnectTimeout, StatementTimeout
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import ConnectionLost, ConnectTimeout, StatementTimeout
 from raftctl.mysql.fencing import allow_writes, is_read_only, set_super_read_only
-from raftctl.mysql.group import configure, force_members, found, join, leave, read_view, set_primary
-from raftctl.mysql.observe import ACCOUNTS_LOCKED, observe
+from raftctl.mysql.group.plugin import configure, force_members, found, join, leave, read_view, set_primary
+from raftctl.mysql.observe.probe import ACCOUNTS_LOCKED, observe
 from raftctl.mysql.users import FENCER_USER
 from tests.integration.mysql.test_client import over_tcp
 from tests.support.group_members import (

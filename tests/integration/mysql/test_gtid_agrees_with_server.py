@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftctl.cluster.gtid import GTIDSet, Interval
-from raftctl.mysql.client import Connection
+from raftctl.mysql.connection.client import Connection
 from tests.support.mysql_members import MySQLMember
 
 pytestmark = pytest.mark.mysql

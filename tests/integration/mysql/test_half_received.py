@@ -11,11 +11,11 @@ from dataclasses import replace
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.mysql.client import Connection
-from raftctl.mysql.clone import AfterClone, clone_from
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.observe import observe
-from raftctl.mysql.replication import (
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.clone import AfterClone, clone_from
+from raftctl.mysql.replication.replica import (
     HEARTBEAT_SECONDS,
     end_applier,
     forget_source,

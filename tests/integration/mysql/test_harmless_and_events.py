@@ -8,11 +8,12 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList, EventStatus
-from raftctl.mysql import accounts, binlog_search
+from raftctl.mysql import accounts
 from raftctl.mysql import scheduled_events as events
-from raftctl.mysql.client import Connection
-from raftctl.mysql.harmless import commit_empty, prove
-from raftctl.planner.scheduled_events import statuses
+from raftctl.mysql.binlog import search
+from raftctl.mysql.binlog.row_changes import commit_empty, prove
+from raftctl.mysql.connection.client import Connection
+from raftctl.planner.local.scheduled_events import statuses
 from tests.support.mysql_members import DEADLINE_S, MySQLMember
 
 pytestmark = pytest.mark.mysql
@@ -72,7 +73,7 @@ def run(server: MySQLMember, *statements: str) -> GTIDSet:
         return executed(root) - before
 
 
-def proven(server: MySQLMember, gtids: GTIDSet, after: binlog_search.Position | None = None) -> GTIDSet:
+def proven(server: MySQLMember, gtids: GTIDSet, after: search.Position | None = None) -> GTIDSet:
     with server.admin() as conn:
         return prove(conn, gtids, timeout=DEADLINE_S, after=after).gtids
 
@@ -94,7 +95,7 @@ def test_not_harmless(server: MySQLMember, statements: tuple[str, ...]) -> None:
 def test_the_search_crosses_pages_and_files(
     server: MySQLMember, admin: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(binlog_search, "PAGE_EVENTS", 7)
+    monkeypatch.setattr(search, "PAGE_EVENTS", 7)
     before, flushes = executed(admin), GTIDSet()
     for n in range(1, 5):
         long = ("BEGIN", *(f"INSERT INTO t (id, v) VALUES ({100 * n + i}, 1)" for i in range(40)), "COMMIT")
@@ -102,11 +103,11 @@ def test_the_search_crosses_pages_and_files(
         run(server, *([COMPRESS] if n % 2 else []), *long, *(["FLUSH BINARY LOGS"] if n == 2 else []))
     with server.root() as root:
         root.execute(b"CREATE TABLE t.bytes (a VARBINARY(2) DEFAULT _binary'\xff\xfe')")
-    too_late = binlog_search.end_of_log(admin)
+    too_late = search.end_of_log(admin)
     assert proven(server, executed(admin) - before) == flushes
     assert proven(server, executed(admin) - before, too_late) == flushes
     run(server, "FLUSH BINARY LOGS")
-    run(server, f"PURGE BINARY LOGS TO '{binlog_search.end_of_log(admin).file}'")
+    run(server, f"PURGE BINARY LOGS TO '{search.end_of_log(admin).file}'")
     assert not proven(server, flushes), "nothing proves it any more"
 
 

@@ -13,9 +13,9 @@ from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.mysql import accounts
 from raftctl.mysql.accounts import drop_remote_account, replication_user
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.users import ADMIN_USER, READER_USER
-from raftctl.planner import actions as do
+from raftctl.planner.local import actions as do
 from raftctl.secret import Secret
 from tests.support.mysql_members import PASSWORD, MySQLMember, start_members
 from tests.support.mysqld import MySQLFactory

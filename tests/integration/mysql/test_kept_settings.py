@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED, restore
-from raftctl.mysql.observe import observe
+from raftctl.mysql.observe.probe import observe
 from tests.support.mysql_members import DEADLINE_S, MySQLMember
 
 pytestmark = pytest.mark.mysql

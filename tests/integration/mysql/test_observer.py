@@ -16,7 +16,7 @@ import pytest
 from raftctl.cluster.facts import MySQLState
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
 from raftctl.hosts.dying_process import is_dying
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import PASSWORD, MySQLMember

@@ -16,9 +16,9 @@ from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.hosts.hook_launcher import HookLauncher
 from raftctl.inventory.model import join_address
-from raftctl.mysql.certificates import read_certificate
-from raftctl.mysql.errors import ConnectionLost
-from raftctl.mysql.observe import observe
+from raftctl.mysql.connection.certificates import read_certificate
+from raftctl.mysql.connection.errors import ConnectionLost
+from raftctl.mysql.observe.probe import observe
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, Writers, start_members
 from tests.support.mysqld import MySQLFactory

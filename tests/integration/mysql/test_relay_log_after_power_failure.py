@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.mysql.observe import observe
-from raftctl.mysql.replication import start_applier, start_receiver
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.replica import start_applier, start_receiver
 from tests.support.mysql_members import DEADLINE_S, Writers, executed, lose_the_end, start_members, values
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.replication import point_to, start_applier, start_receiver, stop_receiver
+from raftctl.mysql.replication.replica import point_to, start_applier, start_receiver, stop_receiver
 from tests.support.mysql_members import DEADLINE_S, Writers, executed, start_members, values
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until

@@ -8,10 +8,11 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, connect
-from raftctl.mysql.errors import NotApplied, StatementTimeout
-from raftctl.mysql.observe import observe
-from raftctl.mysql.replication import (
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import NotApplied, StatementTimeout
+from raftctl.mysql.connection.sessions import WATCHER, end_own_sessions
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.replica import (
     HEARTBEAT_SECONDS,
     applier_state,
     forget_source,
@@ -24,7 +25,6 @@ from raftctl.mysql.replication import (
     unapplied,
     wait_applied,
 )
-from raftctl.mysql.sessions import WATCHER, end_own_sessions
 from tests.support.mysql_members import (
     DEADLINE_S,
     MySQLMember,

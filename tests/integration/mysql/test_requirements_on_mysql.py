@@ -12,14 +12,14 @@ import pytest
 
 from raftctl.cluster.state import Engine
 from raftctl.errors import MySQLError
-from raftctl.mysql.client import Connection, Endpoint, connect
-from raftctl.mysql.errors import StatementTimeout
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
+from raftctl.mysql.connection.errors import StatementTimeout
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.observe.server_facts import ServerFacts, mysql_facts
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import violations
 from raftctl.mysql.server_config import member_settings, render
-from raftctl.mysql.server_facts import ServerFacts, mysql_facts
-from raftctl.mysql.version import ServerVersion
 from raftctl.secret import Secret
 from tests.support.mysqld import MySQLFactory, RunningMySQL
 from tests.support.requirement_cases import CASES, violated

@@ -7,9 +7,9 @@ from concurrent.futures import Future
 import pytest
 
 from raftctl.mysql.fencing import set_super_read_only
-from raftctl.mysql.observe import observe
-from raftctl.mysql.replication import start_receiver, stop_receiver
-from raftctl.mysql.semisync import (
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.replica import start_receiver, stop_receiver
+from raftctl.mysql.replication.semisync import (
     become_replica,
     flush_pending_acks,
     source_off_if_idle,

@@ -9,16 +9,18 @@ from typing import Any
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql import accounts, application, blockers, fencing, replication, semisync, session_settings
+from raftctl.mysql import accounts, application, blockers, fencing
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES
-from raftctl.mysql.client import Connection, Endpoint, connect, unverified_tls
-from raftctl.mysql.clone import AfterClone, clone_from, clone_progress
+from raftctl.mysql.connection import session_settings
+from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.errors import AccessDenied, ConnectFailed
+from raftctl.mysql.connection.sessions import sessions_of
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.error_log import innodb_corruption
-from raftctl.mysql.errors import AccessDenied, ConnectFailed
-from raftctl.mysql.observe import observe
-from raftctl.mysql.server_facts import missing_privileges, user_tables
-from raftctl.mysql.sessions import sessions_of
+from raftctl.mysql.observe.error_log import innodb_corruption
+from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.observe.server_facts import missing_privileges, user_tables
+from raftctl.mysql.replication import replica, semisync
+from raftctl.mysql.replication.clone import AfterClone, clone_from, clone_progress
 from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import (
@@ -300,7 +302,7 @@ def test_the_dbas_options_of_the_channel_are_replaced(pair: list[MySQLMember], o
     )
     with db2.root() as root, db1.admin() as primary:
         (ours,) = root.query(configured)
-        replication.end_replication(root, timeout=DEADLINE_S)
+        replica.end_replication(root, timeout=DEADLINE_S)
         ignored = db1.server.server_id if observe(root).version.startswith("8.0") else ""  # later versions refuse it
         root.execute(f"CHANGE REPLICATION SOURCE TO {options.format(primary=ignored)}")
         follow(db2, db1)
@@ -315,10 +317,10 @@ def test_another_channel_is_left_alone(pair: list[MySQLMember]) -> None:
     with db2.root() as root, db2.admin() as admin:
         root.execute("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_USER = 'x' FOR CHANNEL 'other'")
         root.execute("START REPLICA SQL_THREAD FOR CHANNEL 'other'")
-        replication.stop_replica(admin, timeout=DEADLINE_S)
+        replica.stop_replica(admin, timeout=DEADLINE_S)
         follow(db2, db1)
         semisync.become_replica(admin, acknowledging=False, timeout=DEADLINE_S)
-        replication.forget_source(admin, timeout=DEADLINE_S)
+        replica.forget_source(admin, timeout=DEADLINE_S)
         assert observe(admin).channel is None
         follow(db2, db1)
         states = root.query("SELECT SERVICE_STATE AS state FROM performance_schema.replication_applier_status")
@@ -329,17 +331,17 @@ def test_another_channel_is_left_alone(pair: list[MySQLMember]) -> None:
 
 def test_an_applier_without_workers_is_killed(pair: list[MySQLMember]) -> None:
     with pair[1].admin() as admin:
-        replication.end_applier(admin, timeout=DEADLINE_S)
-        assert replication.applier_state(admin) == "OFF"
-        replication.start_applier(admin, timeout=DEADLINE_S)
+        replica.end_applier(admin, timeout=DEADLINE_S)
+        assert replica.applier_state(admin) == "OFF"
+        replica.start_applier(admin, timeout=DEADLINE_S)
 
 
 def test_an_ipv6_address_replicates_but_cannot_be_cloned_from(pair: list[MySQLMember]) -> None:
     db1, db2 = pair
     source = dataclasses.replace(db1.as_source_of(db2), host="::1")
     with db2.admin() as admin:
-        replication.point_to(admin, source, timeout=DEADLINE_S)
-        replication.start_receiver(admin, timeout=DEADLINE_S)
+        replica.point_to(admin, source, timeout=DEADLINE_S)
+        replica.start_receiver(admin, timeout=DEADLINE_S)
         wait_receiving(admin)
         for spelling in ("::1", "[::1]"):  # if MySQL ever accepts one, clone_from can use it
             with pytest.raises(MySQLError) as refused:
@@ -360,7 +362,7 @@ def test_errors_show_the_servers_message_without_the_password(pair: list[MySQLMe
     with db2.admin() as admin:
         for shown, call in (
             ("Access denied", lambda: clone_from(admin, source, clear(NOTHING), timeout=DEADLINE_S)),
-            ("32 characters", lambda: replication.point_to(admin, source, timeout=DEADLINE_S)),
+            ("32 characters", lambda: replica.point_to(admin, source, timeout=DEADLINE_S)),
             (r"near 'WRONG '\*\*\*'", lambda: admin.execute("CLONE WRONG %s", (password,))),
         ):
             with pytest.raises(MySQLError, match=shown) as error:

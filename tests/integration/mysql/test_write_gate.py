@@ -10,9 +10,11 @@ from dataclasses import replace
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql import accounts, by_hand, group_clients, semisync
-from raftctl.mysql.client import connect
-from raftctl.mysql.errors import LockWaitTimeout, ReadOnly
+from raftctl.mysql import accounts
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly
+from raftctl.mysql.group import clients
+from raftctl.mysql.replication import existing_setup, semisync
 from raftctl.mysql.write_gate import WriteGate
 from raftctl.secret import Secret
 from tests.support.frozen_thread import frozen
@@ -127,25 +129,28 @@ def test_root_cannot_block_a_new_primary_that_has_no_replica_yet(closed: MySQLMe
 def test_root_never_writes_while_a_server_is_set_up_or_put_back(closed: MySQLMember) -> None:
     before = executed(closed)
     with closed.root() as dba, closed.root() as backup:
-        loaded = by_hand.loaded_plugins(dba)
+        loaded = existing_setup.loaded_plugins(dba)
         everything = {*loaded, "group_replication"}
         with RootJob(closed.root, "INSERT INTO t.t (v) VALUES (1)", pause=0.001) as job:
-            by_hand.set_plugins(dba, everything, registered=())
-            assert (by_hand.loaded_plugins(dba), by_hand.registered_plugins(dba)) == (everything, frozenset())
-            by_hand.set_plugins(dba, (), registered=())
-            assert by_hand.loaded_plugins(dba) == frozenset()
+            existing_setup.set_plugins(dba, everything, registered=())
+            assert (existing_setup.loaded_plugins(dba), existing_setup.registered_plugins(dba)) == (
+                everything,
+                frozenset(),
+            )
+            existing_setup.set_plugins(dba, (), registered=())
+            assert existing_setup.loaded_plugins(dba) == frozenset()
             for lock, unlock in (("LOCK INSTANCE FOR BACKUP", "INSTANCE"), ("FLUSH TABLES WITH READ LOCK", "TABLES")):
                 backup.execute(lock)
                 with pytest.raises(LockWaitTimeout):
-                    by_hand.set_plugins(dba, loaded, registered=())
+                    existing_setup.set_plugins(dba, loaded, registered=())
                 backup.execute(f"UNLOCK {unlock}")
-            by_hand.set_plugins(dba, loaded, registered={"clone"})
-            assert (by_hand.loaded_plugins(dba), by_hand.registered_plugins(dba)) == (loaded, {"clone"})
+            existing_setup.set_plugins(dba, loaded, registered={"clone"})
+            assert (existing_setup.loaded_plugins(dba), existing_setup.registered_plugins(dba)) == (loaded, {"clone"})
             accounts.lock_exactly(dba, ["db1"], known=["db1"], timeout=10)
-            group_clients.unlock_accounts(dba, ["db1"], timeout=10)
+            clients.unlock_accounts(dba, ["db1"], timeout=10)
             assert dba.scalar("SELECT account_locked FROM mysql.user WHERE user = 'raftctl_repl_db1'") == "N"
-            by_hand.drop_own_accounts(dba, but=())
-            assert by_hand.own_accounts(dba) == frozenset()
+            existing_setup.drop_own_accounts(dba, but=())
+            assert existing_setup.own_accounts(dba) == frozenset()
         assert (job.successes, job.errors) == (0, {READ_ONLY})
         assert dba.scalar("SELECT @@GLOBAL.gtid_executed") == str(before)
 
@@ -153,5 +158,5 @@ def test_root_never_writes_while_a_server_is_set_up_or_put_back(closed: MySQLMem
             change.execute("CREATE USER limited@localhost")
             change.execute("GRANT SELECT, INSERT, DELETE, EVENT, PROCESS, SUPER ON *.* TO limited@localhost")
         with connect(replace(dba.endpoint, user="limited"), connect_timeout=60, timeout=60) as limited:
-            by_hand.set_plugins(limited, loaded - {"clone"}, registered=())  # it lacks LOCK TABLES
-        assert by_hand.loaded_plugins(dba) == loaded - {"clone"}
+            existing_setup.set_plugins(limited, loaded - {"clone"}, registered=())  # it lacks LOCK TABLES
+        assert existing_setup.loaded_plugins(dba) == loaded - {"clone"}

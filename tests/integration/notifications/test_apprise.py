@@ -20,12 +20,12 @@ from raftctl.bootstrap.credentials.cluster_ca import issue_node
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.receivers import check_receivers, receiver_files
 from raftctl.cli.main import app
-from raftctl.cluster.notifications import wording
 from raftctl.controller.notifications import apprise_process, sending
 from raftctl.errors import UsageError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.notify import load_receivers
+from raftctl.notifications import wording
 from raftctl.secret import Secret
 from tests.support.api_server import AUTHORITY, NOW, write_pair
 from tests.support.program import run_program

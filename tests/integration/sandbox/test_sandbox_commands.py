@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cli.demo import ROWS_BETWEEN
+from raftctl.cli.commands.demo import ROWS_BETWEEN
 from raftctl.errors import UsageError
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.cluster import open_sandbox

@@ -13,14 +13,14 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.errors import MySQLError
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.client import connect
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import ClusterStatus
 from tests.support.sandboxes import mysqld_pid, query, wait_for_mysqld
 from tests.support.stage import Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until

@@ -10,12 +10,12 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import HostError
-from raftctl.mysql import unacknowledged
-from raftctl.mysql.binlog import open_binlog
-from raftctl.mysql.binlog_events import EMPTY_TRANSACTION
-from raftctl.mysql.client import Connection
-from raftctl.mysql.files import ServerFiles, server_files
-from raftctl.mysql.observe import parse_owned
+from raftctl.mysql.binlog import unacknowledged
+from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
+from raftctl.mysql.binlog.reader import open_binlog
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.observe.files import ServerFiles, server_files
+from raftctl.mysql.observe.probe import parse_owned
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.binlog_files import held
 from tests.support.mysql_members import (

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.mysql import unacknowledged
+from raftctl.mysql.binlog import unacknowledged
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.integration.unacknowledged.test_cut_on_mysqld import (
     crash_with,

@@ -6,7 +6,7 @@ import pytest
 
 from raftctl.client import mysql_login
 from raftctl.errors import MySQLError
-from raftctl.mysql.errors import LockWaitTimeout
+from raftctl.mysql.connection.errors import LockWaitTimeout
 
 
 @pytest.fixture

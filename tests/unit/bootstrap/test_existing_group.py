@@ -16,8 +16,8 @@ from raftctl.cluster.state import Engine, Settings
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
+from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.mysql.server_config import PLUGINS
-from raftctl.mysql.server_facts import ServerFacts, UserTables
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts
 

@@ -13,7 +13,7 @@ from raftctl.bootstrap.primary import FirstPrimary, PrimaryRefusal, choose_prima
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
-from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables
+from raftctl.mysql.observe.server_facts import ReplicationChannel, ServerFacts, UserTables
 
 A, B = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa", "bbbbbbbb-bbbb-bbbb-bbbb-bbbbbbbbbbbb"
 

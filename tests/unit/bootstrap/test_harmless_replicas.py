@@ -7,11 +7,11 @@ from types import SimpleNamespace
 
 import msgspec
 
-from raftctl.bootstrap.harmless import find_harmless
-from raftctl.controller.mysqld.harmless import HarmlessWatch, proof_mark
-from raftctl.mysql.errors import StatementTimeout
-from raftctl.mysql.harmless import empty_transactions_command
-from raftctl.mysql.server_facts import ReplicationChannel, bare_facts
+from raftctl.bootstrap.errant_repair import find_harmless
+from raftctl.controller.watchers.errant_repair import HarmlessWatch, proof_mark
+from raftctl.mysql.binlog.row_changes import empty_transactions_command
+from raftctl.mysql.connection.errors import StatementTimeout
+from raftctl.mysql.observe.server_facts import ReplicationChannel, bare_facts
 from tests.support.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.observation import ReceiverState
-from raftctl.mysql.errors import AccessDenied, LockWaitTimeout, ReadOnly
+from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.operations.password_rotation import patiently, uses_old_secrets
 from tests.support.member_facts import healthy
 

@@ -17,10 +17,10 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
+from raftctl.mysql.observe.server_facts import ReplicationChannel, ServerFacts, UserTables
 from raftctl.mysql.requirements.row import Others
 from raftctl.mysql.requirements.table import requirements
 from raftctl.mysql.server_config import PLUGINS
-from raftctl.mysql.server_facts import ReplicationChannel, ServerFacts, UserTables
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import a_mysql_facts, configuration
 

@@ -13,7 +13,7 @@ from raftctl.bootstrap.install.mysqld_options import bound_address, overridden, 
 from raftctl.bootstrap.server_plan import Server
 from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
-from raftctl.mysql.by_hand import FORMER_PLUGINS, RunState
+from raftctl.mysql.replication.existing_setup import FORMER_PLUGINS, RunState
 from raftctl.mysql.server_config import PLUGINS, member_settings
 from tests.support.bootstrap_builders import configuration
 

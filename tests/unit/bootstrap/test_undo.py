@@ -8,14 +8,14 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from raftctl.bootstrap import change_over, server_change, undo
+from raftctl.bootstrap import read_only_window, server_change, undo
 from raftctl.bootstrap.server_change import ServerChange
-from raftctl.mysql import by_hand
-from raftctl.mysql.errors import LockWaitTimeout, ServerGone, StatementTimeout
+from raftctl.mysql.connection.errors import LockWaitTimeout, ServerGone, StatementTimeout
+from raftctl.mysql.replication import existing_setup
 from tests.support.planner_builders import UUIDS, gtids
 
-OLD, NEW = frozenset(by_hand.FORMER_PLUGINS), frozenset(by_hand.CURRENT_NAMES.values())
-SWITCH = by_hand.SOURCE_SWITCH
+OLD, NEW = frozenset(existing_setup.FORMER_PLUGINS), frozenset(existing_setup.CURRENT_NAMES.values())
+SWITCH = existing_setup.SOURCE_SWITCH
 
 
 class Server(ServerChange):
@@ -54,12 +54,14 @@ def observed(server):
 
 @pytest.fixture(autouse=True)
 def simulated(monkeypatch):
-    monkeypatch.setattr(by_hand, "set_variables", lambda server, values: server.values.update(values))
-    monkeypatch.setattr(by_hand, "pause_receiver", lambda server: setattr(server, "receives", False))
-    monkeypatch.setattr(by_hand, "resume_replication", lambda one, before: setattr(one, "receives", before.has_source))
-    monkeypatch.setattr(by_hand, "read_state", lambda server: server.before)
-    monkeypatch.setattr(by_hand, "loaded_plugins", lambda _: NEW)
-    monkeypatch.setattr(by_hand, "set_plugins", failing(LockWaitTimeout))
+    monkeypatch.setattr(existing_setup, "set_variables", lambda server, values: server.values.update(values))
+    monkeypatch.setattr(existing_setup, "pause_receiver", lambda server: setattr(server, "receives", False))
+    monkeypatch.setattr(
+        existing_setup, "resume_replication", lambda one, before: setattr(one, "receives", before.has_source)
+    )
+    monkeypatch.setattr(existing_setup, "read_state", lambda server: server.before)
+    monkeypatch.setattr(existing_setup, "loaded_plugins", lambda _: NEW)
+    monkeypatch.setattr(existing_setup, "set_plugins", failing(LockWaitTimeout))
     monkeypatch.setattr(server_change, "observe", observed)
     monkeypatch.setattr(server_change, "refuse_writes", MagicMock())
     monkeypatch.setattr(server_change, "write_gate", lambda server: contextlib.nullcontext(("gate", server)))
@@ -90,9 +92,9 @@ def test_semi_sync_works_again_if_the_old_plugins_cannot_be_put_back():
 
 
 def test_a_replica_replaces_its_plugins_with_sessions_from_before_the_pause(monkeypatch):
-    monkeypatch.setattr(by_hand, "set_plugins", set_plugins := MagicMock())
+    monkeypatch.setattr(existing_setup, "set_plugins", set_plugins := MagicMock())
     primary, replica = Server("db1", is_replica=False), Server("db2")
-    with change_over.connected([primary, replica]):
+    with read_only_window.connected([primary, replica]):
         primary.replace_plugins(primary)
         replica.replace_plugins(replica)
     replica.replace_plugins(replica)

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from raftctl.cli.nagios import Level, Range, Topic, judge
+from raftctl.cli.views.nagios import Level, Range, Topic, judge
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import Pause, Phase
 from raftctl.errors import UsageError

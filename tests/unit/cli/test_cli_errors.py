@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 import typer.main
 
-from raftctl.cli import advised, render
 from raftctl.cli.main import app
 from raftctl.cli.options import CommandLineError
+from raftctl.cli.views import advised, render
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.base import CommandResult
 from tests.support.member_facts import healthy, leaderless

@@ -36,7 +36,7 @@ def test_the_plan_is_checked_again_after_the_question(orders, monkeypatch, reaso
     """For example, the lost primary is back, and accepts writes again. They would be lost."""
     orders.serve(healthy())
     answers, plans = iter([ALONE, LATER[reason]]), []
-    monkeypatch.setattr("raftctl.cli.force_members._require_name", lambda *_, **__: None)
+    monkeypatch.setattr("raftctl.cli.commands.force_members._require_name", lambda *_, **__: None)
     monkeypatch.setattr(force_members, "wake", lambda *_: None)
     monkeypatch.setattr(force_members, "probe_survivors", lambda *_: next(answers))
     monkeypatch.setattr(force_members, "force", lambda _, plan, **__: plans.append(plan))

@@ -8,7 +8,7 @@ import time
 
 from rich.console import Console
 
-from raftctl.cli.history_view import draw, timed
+from raftctl.cli.views.history import draw, timed
 from raftctl.cluster.state import HistoryEntry
 from tests.support.member_facts import replace
 

@@ -13,10 +13,10 @@ from typer.testing import CliRunner, Result
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import exclusive
 from raftctl.bootstrap.set_up import PreflightError
-from raftctl.cli import member
+from raftctl.cli.commands import member
 from raftctl.cli.main import app
 from raftctl.errors import RefusedError
-from raftctl.mysql.server_facts import ServerFacts, UserTables
+from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.operations import newcomer
 from tests.support.bootstrap_builders import a_mysql_facts
 from tests.support.fake_controllers import FakeCluster, Reply

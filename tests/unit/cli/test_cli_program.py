@@ -283,5 +283,5 @@ main()"""
 
 
 def test_status_stays_light():
-    modules = "raftctl.client.cluster, raftctl.cli.render, raftctl.cli.status_view"
+    modules = "raftctl.client.cluster, raftctl.cli.views.render, raftctl.cli.views.status"
     assert imported(f"import {modules}").isdisjoint([*HEAVY, "pymysql"])

@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from raftctl.cli import restart as command
+from raftctl.cli.commands import restart as command
 from raftctl.cli.main import app
 from raftctl.cli.options import Options
 from raftctl.client.cluster import Cluster
 from raftctl.client.selection import Via
 from raftctl.cluster.state import Drain
-from raftctl.cluster.status_model import ClusterStatus, Issue, IssueCode
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.operations import restart as operation
+from raftctl.status.model import ClusterStatus, Issue, IssueCode
 from tests.support.fake_controllers import FakeCluster
 from tests.support.member_facts import cluster_state, healthy, replace, status_of
 

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.cli import demo
+from raftctl.cli.commands import demo
 from raftctl.errors import HostError
 from raftctl.inventory.load import load_inventory
 from raftctl.sandbox import layout as layouts

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from raftctl import tls
-from raftctl.cli.history import newest
+from raftctl.cli.commands.history import newest
 from raftctl.client.api import ApiClient, dial_directly
 from raftctl.client.cluster import MEMBER_SECONDS, Cluster
 from raftctl.client.dial import either

@@ -7,8 +7,8 @@ import re
 from typer.main import get_command
 
 from raftctl.cli.main import app
-from raftctl.cluster.advice import ADVICE, AWAY, FAILING, HELD, IDLE, advice
-from raftctl.cluster.status_model import Issue, IssueCode
+from raftctl.status.advice import ADVICE, AWAY, FAILING, HELD, IDLE, advice
+from raftctl.status.model import Issue, IssueCode
 from tests.support.member_facts import healthy, leaderless, status_of
 
 

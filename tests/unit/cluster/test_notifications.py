@@ -7,13 +7,13 @@ import pytest
 
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import STALLED_SECONDS, CertificateFacts, MySQLState
-from raftctl.cluster.notifications import marks, wording
-from raftctl.cluster.notifications.from_history import events_after
-from raftctl.cluster.notifications.model import Bookmark, Message, Problem
-from raftctl.cluster.notifications.quorum import QuorumTeller
-from raftctl.cluster.notifications.teller import Look, Teller
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Phase
-from raftctl.cluster.status_model import Issue, IssueCode
+from raftctl.notifications import marks, wording
+from raftctl.notifications.from_history import events_after
+from raftctl.notifications.model import Bookmark, Message, Problem
+from raftctl.notifications.quorum import QuorumTeller
+from raftctl.notifications.scheduler import Look, Teller
+from raftctl.status.model import Issue, IssueCode
 from tests.support import member_facts as f
 
 replace = msgspec.structs.replace

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.mysql import admin_port
-from raftctl.mysql.files import ServerFiles
+from raftctl.mysql.connection import admin_port
+from raftctl.mysql.observe.files import ServerFiles
 
 ME = os.geteuid()
 

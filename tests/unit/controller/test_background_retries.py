@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from raftctl.controller.mysqld.harmless import SEARCH_SECONDS, HarmlessWatch
-from raftctl.controller.mysqld.scheduled_events import RETRY_SECONDS_MAX, EventKeeper
-from raftctl.mysql.errors import AccessDenied
-from raftctl.mysql.harmless import Proof
+from raftctl.controller.watchers.errant_repair import SEARCH_SECONDS, HarmlessWatch
+from raftctl.controller.watchers.scheduled_events import RETRY_SECONDS_MAX, EventKeeper
+from raftctl.mysql.binlog.row_changes import Proof
+from raftctl.mysql.connection.errors import AccessDenied
 from tests.support.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
 
 

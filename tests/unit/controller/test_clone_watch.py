@@ -14,7 +14,7 @@ from raftctl.controller.mysqld.clone_watch import (
     Copy,
 )
 from raftctl.member_files import clone_mark
-from raftctl.mysql.clone import CloneProgress
+from raftctl.mysql.replication.clone import CloneProgress
 
 EARLIER, THIS = "2026-01-01 00:00:00.000", "2026-01-02 00:00:00.000"
 

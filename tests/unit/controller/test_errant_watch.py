@@ -11,7 +11,7 @@ import pytest
 
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.mysqld import errant
+from raftctl.controller.watchers import errant
 from tests.support.planner_builders import a_replica, a_report, a_state, gtids
 
 STATE = a_state(required_gtids=gtids("A:1-50"))

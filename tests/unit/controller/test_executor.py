@@ -19,11 +19,11 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark
-from raftctl.mysql import clone
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
+from raftctl.mysql.connection.errors import NotVerified, StatementTimeout
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.errors import NotVerified, StatementTimeout
-from raftctl.planner import actions as do
+from raftctl.mysql.replication import clone
+from raftctl.planner.local import actions as do
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_change, a_state
 

@@ -4,8 +4,8 @@ import asyncio
 from types import SimpleNamespace
 
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.mysqld.failsafe_keeper import FailsafeKeeper
-from raftctl.mysql.client import Endpoint
+from raftctl.controller.watchers.failsafe import FailsafeKeeper
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.planner.lease import Lease
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_state

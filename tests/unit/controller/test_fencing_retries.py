@@ -23,10 +23,10 @@ from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.errors import HostError
 from raftctl.hosts.services import Unit
 from raftctl.hosts.supervised import SupervisorServices
-from raftctl.mysql.client import Endpoint
-from raftctl.planner.actions import EnableWrites
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.planner.lease import Lease
-from raftctl.planner.memory import Circumstances, ProbeResult
+from raftctl.planner.local.actions import EnableWrites
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_source, a_state
 

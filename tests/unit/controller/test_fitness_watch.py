@@ -13,11 +13,11 @@ from raftctl.cluster.fitness import ByHand, Fitness, Shared
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.mysqld import fitness
 from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.mysql.client import Endpoint
-from raftctl.mysql.server_facts import bare_facts
-from raftctl.planner.memory import ProbeResult
+from raftctl.controller.watchers import fitness
+from raftctl.mysql.connection.client import Endpoint
+from raftctl.mysql.observe.server_facts import bare_facts
+from raftctl.planner.local.memory import ProbeResult
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_member, a_replica, a_report, a_state
 

@@ -14,12 +14,12 @@ from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import ClusterState, Settings
 from raftctl.controller.mysqld.group_record import FILE, GroupRecordFile
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.mysql.admin_port import FILES
-from raftctl.mysql.files import ServerFiles
-from raftctl.planner import actions as do
+from raftctl.mysql.connection.admin_port import FILES
+from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord, bootstrapped
-from raftctl.planner.memory import ProbeResult
-from raftctl.planner.stalls import CLOSED_SECONDS
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.stalls import CLOSED_SECONDS
 from tests.support.planner_builders import a_report, a_source, a_state
 from tests.unit.planner.test_group_habits import ALONE, CLOSED, PAUSED, STATE, Controller, a_group, seen_in
 

@@ -11,8 +11,8 @@ import pytest
 
 from raftctl.controller import kept_files
 from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Request
-from raftctl.controller.mysqld.keeper import Keeper
-from raftctl.mysql.files import ServerFiles
+from raftctl.controller.watchers.kept_data import Keeper
+from raftctl.mysql.observe.files import ServerFiles
 
 
 def copy_of(tmp_path, *outside):

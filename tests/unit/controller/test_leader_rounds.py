@@ -14,7 +14,7 @@ from raftctl.cluster.state import Phase
 from raftctl.consensus.types import NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
-from raftctl.planner.backoff import FREE_TRIES
+from raftctl.planner.local.pacing import FREE_TRIES
 from raftctl.raftnode.raft_node import RaftNode
 from tests.support.planner_builders import a_replica, a_report, a_state
 

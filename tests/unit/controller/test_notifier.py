@@ -8,12 +8,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.notifications.model import Bookmark
-from raftctl.cluster.notifications.teller import Teller
-from raftctl.cluster.notifications.wording import trial
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.notifications import notifier
 from raftctl.controller.notifications.receivers import Receiver
+from raftctl.notifications.model import Bookmark
+from raftctl.notifications.scheduler import Teller
+from raftctl.notifications.wording import trial
 
 MESSAGES = [trial("orders", f"db{number}", 0) for number in range(5)]
 

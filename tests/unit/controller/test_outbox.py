@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.notifications.model import Bookmark, Message
-from raftctl.cluster.notifications.wording import trial
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.notifications import outbox
 from raftctl.controller.notifications.receivers import Receiver, receivers_of
 from raftctl.inventory.notify_settings import Receivers
+from raftctl.notifications.model import Bookmark, Message
+from raftctl.notifications.wording import trial
 from tests.support.hook_programs import a_program, hooks_of, lines_of
 
 FIRST, SECOND, THIRD = (trial("orders", "db1", ms) for ms in range(3))

@@ -22,7 +22,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck, run
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.errors import MySQLError
-from raftctl.mysql.files import ServerFiles
+from raftctl.mysql.observe.files import ServerFiles
 from raftctl.untrusted_files import UnexpectedFile
 from tests.support import binlog_files as made
 from tests.support.member_facts import cluster_state

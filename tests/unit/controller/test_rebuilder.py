@@ -19,12 +19,12 @@ from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.messages import AskMember, decode
 from raftctl.controller.mysqld.clone_watch import STALL_SECONDS, CloneWatch
 from raftctl.controller.mysqld.rebuilder import Rebuilder
-from raftctl.mysql.binlog import BinlogError, Unreadable
-from raftctl.mysql.saved import Saved
-from raftctl.planner import actions as do
+from raftctl.mysql.binlog.reader import BinlogError, Unreadable
+from raftctl.mysql.binlog.saved import Saved
 from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
-from raftctl.planner.memory import ProbeResult
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import ProbeResult
 from tests.support.planner_builders import a_change, a_replica, a_state, gtids
 from tests.unit.controller.test_fencing_retries import reconciler_of
 

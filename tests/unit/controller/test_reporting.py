@@ -15,8 +15,8 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.known_members import KnownMembers, MemberList
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.reporting import Reporter
-from raftctl.planner import harmless
 from raftctl.planner.lease import Lease
+from raftctl.planner.local import errant_repair
 from raftctl.raftnode.raft_node import RaftNode
 from tests.support.planner_builders import a_replica, a_report, a_state, gtids
 from tests.support.waiting import until
@@ -151,7 +151,7 @@ def test_of_the_purged_transactions_peers_get_only_the_harmless_ones_which_they_
     received = as_received(whole)
     assert received.observation.gtid_purged == gtids("B:2")
     for report in (whole, received):
-        assert harmless.missing(STATE, "db2", REPLICA, {"db1": report}) == gtids("B:2")
+        assert errant_repair.missing(STATE, "db2", REPLICA, {"db1": report}) == gtids("B:2")
 
 
 def test_in_a_mysql_group_peers_get_all_purged_transactions() -> None:

@@ -19,7 +19,7 @@ from raftctl.controller.coordination import role_hooks
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.role_hooks import RoleHooks
-from raftctl.planner.role_hooks import Standing, standing
+from raftctl.planner.local.role_hooks import Standing, standing
 from tests.support.hook_programs import a_program, hooks_of, lines_of, until_exists
 from tests.support.planner_builders import a_replica, a_report, a_source, a_state
 

@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 
 from raftctl.cluster.state import ServerCertificate
-from raftctl.controller.mysqld.server_certificates import AuthorityFiles
-from raftctl.mysql.certificates import authority_file
-from raftctl.mysql.files import ServerFiles
+from raftctl.controller.watchers.server_certificates import AuthorityFiles
+from raftctl.mysql.connection.certificates import authority_file
+from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.group.settings import AUTHORITIES
 
 

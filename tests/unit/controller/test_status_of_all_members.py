@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from raftctl.cluster.codec import from_json
-from raftctl.cluster.status_model import ClusterStatus
 from raftctl.controller.node import Node
+from raftctl.status.model import ClusterStatus
 from tests.support.api_server import OPERATOR, asking, serving
 from tests.support.lone_leader import LEADER, calling, certificate, lone_leader
 

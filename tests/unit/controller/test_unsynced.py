@@ -8,8 +8,8 @@ import os
 
 import pytest
 
-from raftctl.controller.mysqld import unsynced as module
-from raftctl.controller.mysqld.unsynced import UnsyncedRelayLog
+from raftctl.controller.watchers import unsynced as module
+from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import SANDBOX_BOOT, boot_id
 from raftctl.member_files import unsynced_mark

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.errors import UsageError
-from raftctl.hosts.ssh_route import resolve
+from raftctl.hosts.ssh.route import resolve
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import Inventory
 from raftctl.inventory.sources import read_inventory

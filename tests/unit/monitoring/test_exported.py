@@ -13,11 +13,11 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from raftctl.cluster.facts import MySQLState, Outlook
 from raftctl.cluster.state import Pause
-from raftctl.cluster.status_model import IssueCode
 from raftctl.controller.api import metrics, routes
 from raftctl.monitoring.alerts import rules
 from raftctl.monitoring.failovers import Failover, Failovers
 from raftctl.monitoring.grafana import dashboard
+from raftctl.status.model import IssueCode
 from tests.support.api_server import OPERATOR, asking, serving
 from tests.support.lone_leader import lone_leader
 from tests.support.member_facts import cut_off, healthy, healthy_group, primary_mysqld, with_mysql_state, with_state

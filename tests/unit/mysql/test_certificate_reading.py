@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql import certificates
-from raftctl.mysql.client import Connection, Endpoint
+from raftctl.mysql.connection import certificates
+from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.secret import Secret
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.mysql.group import parse_view
-from raftctl.mysql.group_logs import with_errors
+from raftctl.mysql.group.logs import with_errors
+from raftctl.mysql.group.plugin import parse_view
 
 DB1 = "220759c2-fa14-11f1-b002-02fc00000001"
 DB2 = "243f1848-fa14-11f1-bc1f-02fc00000001"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.gtid import Interval
-from raftctl.mysql.binlog_search import LoggedEvent, LoggedTransaction
-from raftctl.mysql.harmless import harmless_kind
+from raftctl.mysql.binlog.row_changes import harmless_kind
+from raftctl.mysql.binlog.search import LoggedEvent, LoggedTransaction
 
 ENGINES = {("a`b", "m"): "MEMORY", ("app", "t"): "InnoDB"}
 

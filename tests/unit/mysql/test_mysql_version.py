@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.version import ServerVersion
+from raftctl.mysql.connection.version import ServerVersion
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.relay_log import sync_relay_logs
+from raftctl.mysql.replication.relay_log import sync_relay_logs
 from tests.support.syncs import Synced, recorded_syncs
 
 

@@ -8,9 +8,9 @@ import pytest
 
 from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import Engine, MemberRole
+from raftctl.mysql.observe.server_facts import Plugin, UserTables
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import requirements, violations
-from raftctl.mysql.server_facts import Plugin, UserTables
 from tests.support.requirement_cases import CASES, GTIDS, Case, a_server, violated
 
 

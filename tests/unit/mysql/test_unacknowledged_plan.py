@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.errors import HostError
-from raftctl.mysql import unacknowledged
-from raftctl.mysql.files import ServerFiles
-from raftctl.mysql.unacknowledged import Cut, NotCut, NotCutReason
+from raftctl.mysql.binlog import unacknowledged
+from raftctl.mysql.binlog.unacknowledged import Cut, NotCut, NotCutReason
+from raftctl.mysql.observe.files import ServerFiles
 from tests.support import binlog_files as made
 
 A = "aaaaaaaa-0000-0000-0000-000000000001"

@@ -12,8 +12,10 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.readers import Reader
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import actions as do
-from raftctl.planner.backoff import (
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.pace import RETRY_SECONDS
+from raftctl.planner.local.pacing import (
     FREE_TRIES,
     PAUSE_SECONDS_MAX,
     REPORTED_TRIES,
@@ -21,8 +23,6 @@ from raftctl.planner.backoff import (
     ActionBackoff,
     ReadmissionBackoff,
 )
-from raftctl.planner.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.pace import RETRY_SECONDS
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.planner_builders import (
     a_change,

@@ -15,8 +15,8 @@ from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.request_bodies import DrainRequest, FailoverRequest, SwitchoverRequest, UndrainRequest
 from raftctl.cluster.state import Drain, Engine, MemberRole, Pause, Phase, Settings
 from raftctl.controller.coordination.committing import commit
-from raftctl.planner import actions as do
 from raftctl.planner.group.settings import member_weight
+from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request, plan_stop
 from raftctl.planner.semi_sync.explain import explain_losses

@@ -10,7 +10,7 @@ from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import TOO_MANY_CONNECTIONS, MySQLObservation
 from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
-from raftctl.planner.actions import BecomeSource
+from raftctl.planner.local.actions import BecomeSource
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local

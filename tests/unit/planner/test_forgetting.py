@@ -8,9 +8,9 @@ import pytest
 from raftctl.cluster.commands import BeginFailover, Promote, Proof, ShrinkSyncSet
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase, Settings
-from raftctl.planner import actions as do
-from raftctl.planner.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.outlook import outlook
+from raftctl.planner.fault_tolerance import outlook
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import continues_by_itself

@@ -9,8 +9,8 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.accepted_loss import accepts_rebuild, failover_acceptance, rebuild_acceptance
 from raftctl.cluster.facts import PathFailure, Stall
 from raftctl.cluster.state import Phase
-from raftctl.planner import actions as do
 from raftctl.planner.high_water import Held, HighWater, committed
+from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason
 from raftctl.planner.rehearsal import repair
 from raftctl.planner.semi_sync.failover import choose, consider_failover

@@ -9,12 +9,12 @@ from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, Fo
 from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Engine, Pause, Phase, ServerCertificate, Settings
-from raftctl.planner import actions as do
-from raftctl.planner.actions import Fence
 from raftctl.planner.group import decide, decide_local, describe, promised_epoch
 from raftctl.planner.group.settings import awaited_certificates, online_settings
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.actions import Fence
+from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext
-from raftctl.planner.proofs import Proofs
 from raftctl.planner.refusal import Reason
 from tests.support.planner_builders import (
     a_change,

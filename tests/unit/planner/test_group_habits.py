@@ -13,16 +13,16 @@ from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Pause, Phase, Settings
 from raftctl.controller.mysqld_unit.last_secondary import primaries_to_close
-from raftctl.planner import actions as do
 from raftctl.planner import group as rules
 from raftctl.planner.group import memory as limits
 from raftctl.planner.group.local import END_CLIENTS_SECONDS, END_MYSQLD_SECONDS
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord, annotated, bootstrapped, observed
-from raftctl.planner.harmless import Findings, amend
-from raftctl.planner.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.errant_repair import Findings, amend
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.refusal import Reason
-from raftctl.planner.stalls import HANGING_SECONDS
 from tests.support.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view, gtids
 
 replace = msgspec.structs.replace

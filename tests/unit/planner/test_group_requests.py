@@ -13,9 +13,9 @@ from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.request_bodies import RebuildRequest, RemoveRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Pause, Phase
-from raftctl.planner.actions import LeaveGroup
 from raftctl.planner.engines import rules_for
 from raftctl.planner.explanation import Explanation
+from raftctl.planner.local.actions import LeaveGroup
 from raftctl.planner.plans import LocalContext, Verdict
 from raftctl.planner.pre_start import Start
 from raftctl.planner.refusal import Reason

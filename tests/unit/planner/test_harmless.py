@@ -12,8 +12,16 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import actions as do
-from raftctl.planner.harmless import Findings, amend, claimable, dispensable, errant_for_old_leader, missing, suspects
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.errant_repair import (
+    Findings,
+    amend,
+    claimable,
+    dispensable,
+    errant_for_old_leader,
+    missing,
+    suspects,
+)
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.semi_sync.failover import choose
 from tests.support.planner_builders import (

@@ -15,10 +15,10 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import actions as do
-from raftctl.planner.actions import Action
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.actions import Action
+from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext
-from raftctl.planner.proofs import Proofs
 from raftctl.planner.semi_sync.local import decide_local
 from tests.simulation.cluster_model_mysqld import Mysqld, Transaction
 from tests.support.planner_builders import a_change, a_state

@@ -11,8 +11,8 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.fitness import ByHand
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import actions as do
-from raftctl.planner.actions import Action
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.actions import Action
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync.local import decide_local, describe, promised_epoch
 from tests.support.planner_builders import (

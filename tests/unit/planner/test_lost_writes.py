@@ -15,7 +15,7 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, Pause
-from raftctl.planner.actions import Rebuild
+from raftctl.planner.local.actions import Rebuild
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import continues_by_itself

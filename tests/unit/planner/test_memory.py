@@ -11,11 +11,11 @@ from raftctl.cluster.commands import Cause
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
-from raftctl.planner import actions as do
-from raftctl.planner.memory import ACCOUNTS_SECONDS, Circumstances, Memory, ProbeResult
-from raftctl.planner.pace import RETRY_SECONDS, STEADY_SECONDS
-from raftctl.planner.proofs import Answer, Proofs
-from raftctl.planner.stalls import HANGING_SECONDS
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Circumstances, Memory, ProbeResult
+from raftctl.planner.local.pace import RETRY_SECONDS, STEADY_SECONDS
+from raftctl.planner.local.proofs import Answer, Proofs
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from tests.support.planner_builders import a_change, a_channel, a_replica, a_semi_sync, a_source, a_state, gtids
 
 HEALTHY = Circumstances(confirmed=True, lease_valid=True)

@@ -9,9 +9,9 @@ from raftctl.cluster.commands import Promote
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.readers import Reader, outsiders
 from raftctl.cluster.state import Phase
-from raftctl.mysql.readers import dump_thread, with_server_ids
-from raftctl.planner import actions as do
-from raftctl.planner.outside_acks import EXPECTED_SECONDS, OutsideAcks
+from raftctl.mysql.observe.readers import dump_thread, with_server_ids
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.outside_acks import EXPECTED_SECONDS, OutsideAcks
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.local import decide_local

@@ -7,8 +7,8 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
 from raftctl.cluster.state import Phase
-from raftctl.planner.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.progress import Sessions, StallJudge, WriteTest
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.progress import Sessions, StallJudge, WriteTest
 from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.planner.semi_sync.membership import membership_rules
 from raftctl.planner.semi_sync.sync_set import maintain

@@ -6,7 +6,7 @@ import pytest
 
 from raftctl.cluster.scheduled_events import EventList, EventStatus
 from raftctl.mysql.scheduled_events import parse_change
-from raftctl.planner.scheduled_events import came_after, lacking, may_have_run, statuses
+from raftctl.planner.local.scheduled_events import came_after, lacking, may_have_run, statuses
 from tests.support.planner_builders import UUIDS, gtids
 
 ON, OFF = EventStatus.ENABLED, EventStatus.DISABLED

@@ -10,7 +10,7 @@ import pytest
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, SemiSync
-from raftctl.planner.stalls import (
+from raftctl.planner.local.stalls import (
     APPLIER_REST_SECONDS,
     APPLIER_REST_SECONDS_MAX,
     APPLIER_SECONDS,

@@ -14,7 +14,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, Phase, Settings
-from raftctl.planner import actions as do
+from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.sync_set import BLOCKED_SECONDS, GONE_SECONDS

@@ -9,7 +9,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.fitness import ByHand, Fitness, OtherChannel
 from raftctl.cluster.state import ClusterState, MemberRole, Pause
-from raftctl.planner import actions as do
+from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, infeasible
 from raftctl.planner.semi_sync.local import decide_local

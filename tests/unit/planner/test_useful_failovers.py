@@ -8,13 +8,13 @@ import pytest
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase, Settings
-from raftctl.planner import actions as do
-from raftctl.planner.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.promotion import reconsider_target
-from raftctl.planner.stalls import HANGING_SECONDS
 from tests.support.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
 
 ONE_REPLICA = a_state(sync_set=("db1", "db2"), locked=("db3",))

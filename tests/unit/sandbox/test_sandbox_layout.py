@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cli.changes import parse_settings
+from raftctl.cli.confirmation import parse_settings
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import UsageError
 from raftctl.inventory.load import parse_inventory

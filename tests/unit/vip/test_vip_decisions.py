@@ -20,12 +20,12 @@ from raftctl.cluster.vip import (
     lifetime,
     parse_address,
 )
-from raftctl.controller.vip import stand_in
+from raftctl.controller.vip import in_watchdog
 from raftctl.controller.vip.files import Note
-from raftctl.mysql.serving import Serving
-from raftctl.planner.memory import Memory
-from raftctl.planner.pace import CHANGING_SECONDS, STEADY_SECONDS
-from raftctl.planner.vip import CHANGE_SECONDS, Standing, claim_of
+from raftctl.mysql.observe.serving import Serving
+from raftctl.planner.local.memory import Memory
+from raftctl.planner.local.pace import CHANGING_SECONDS, STEADY_SECONDS
+from raftctl.planner.local.vip import CHANGE_SECONDS, Standing, claim_of
 from tests.support.member_facts import cluster_state, healthy, healthy_group, primary_mysqld, replace
 
 VIP = Vip(parse_address("192.0.2.50/24"))
@@ -177,5 +177,5 @@ def test_a_replica_never_takes_it():
     ],
 )
 def test_the_watchdog_keeps_it_while_mysqld_may_write(is_group, is_holder, serving, seconds, with_it, without_it):
-    claim = stand_in.claim_of(Note(VIP, is_group, is_holder), serving, seconds)
+    claim = in_watchdog.claim_of(Note(VIP, is_group, is_holder), serving, seconds)
     assert [decide(claim, present, closed_seconds=9) for present in (OURS, None)] == [with_it, without_it]

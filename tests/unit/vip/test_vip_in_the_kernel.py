@@ -18,7 +18,7 @@ from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import Holder, leave_for_good, release_for_good
 from raftctl.hosts import neighbours
 from raftctl.hosts.vip_survey import obstacles, survey
-from raftctl.mysql.client import Endpoint
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.secret import Secret
 from tests.support.namespaces import FOREVER, entries, inside, ip
 from tests.support.waiting import wait_until

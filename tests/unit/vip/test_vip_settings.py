@@ -9,7 +9,7 @@ import pytest
 from raftctl.bootstrap.checks.finding import Severity
 from raftctl.bootstrap.checks.vip_checks import Situation, judge
 from raftctl.bootstrap.vip_on_host import Survey
-from raftctl.cli import nagios
+from raftctl.cli.views import nagios
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import ChangeSettings

@@ -7,11 +7,11 @@ import re
 
 import pytest
 
-from raftctl.cluster.advice import ADVICE
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
-from raftctl.cluster.status import DirectAnswer
-from raftctl.cluster.status_model import Outsider
+from raftctl.status.advice import ADVICE
+from raftctl.status.build import DirectAnswer
+from raftctl.status.model import Outsider
 from raftctl.web.problems import parts, problems
 from raftctl.web.since import GAP_MS, Since, after_look, since
 from raftctl.web.summary import Writes, activity, figures, headline

@@ -1,0 +1,95 @@
+"""`raftctl bootstrap`: set up a cluster on hosts with MySQL."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import sys
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
+from raftctl.cli.views.render import line, result, say_where
+from raftctl.errors import NoQuorumError
+
+if TYPE_CHECKING:
+    from raftctl.bootstrap.checks.finding import Finding
+    from raftctl.inventory.model import ClusterInventory
+
+
+@with_options
+def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Set up a cluster on hosts that run MySQL.
+
+    Checks the hosts of the inventory, shows a plan and asks for confirmation. Then it installs a controller on each
+    host, creates raftctl's MySQL accounts and starts replication. The plan shows each setting that changes, and
+    each restart of mysqld.
+
+    An existing primary stays the primary, and its replicas keep their data. Empty servers get a copy. If a step fails,
+    the servers are put back. You can run the command again at any time: it does only what is missing.
+
+    Example: raftctl bootstrap --dry-run
+    """
+    from raftctl.bootstrap.run import TIMEOUT_SECONDS
+    from raftctl.bootstrap.set_up import PreflightError
+    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.migrations.run import bootstrap as run
+
+    cluster = managed_cluster(options)
+    try:
+        if dry_run or not yes:
+            plan = run(cluster, dry_run=True)
+            if dry_run:
+                show_findings(plan.warnings)
+                show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
+                return
+            if plan.changed:
+                show_findings(plan.warnings)
+                approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
+        with _ended_like_ctrl_c(), shown() as progress:
+            report = run(cluster, progress=progress, by=requester(), timeout=options.timeout or TIMEOUT_SECONDS)
+    except PreflightError as error:
+        show_findings(error.findings)
+        require_any_host(cluster, error.findings)
+        raise
+    open_cluster(options).status()  # saves mysqld's certificates, which `--via direct` needs later
+    show_findings(report.warnings)
+    done = "is set up" if report.changed else "was already set up: nothing was changed"
+    result([*report.changed, f"{report.cluster} {done}; the primary is {report.primary}"], report, options.output)
+
+
+@contextlib.contextmanager
+def _ended_like_ctrl_c() -> Iterator[None]:
+    """Let bootstrap put the servers back if its terminal closes, or if it gets SIGTERM. `nohup` still works."""
+    numbers = [number for number in (signal.SIGHUP, signal.SIGTERM) if signal.getsignal(number) is signal.SIG_DFL]
+    for number in numbers:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)
+
+
+def show_findings(findings: Sequence[Finding]) -> None:
+    """Print failed checks and warnings on stderr, one line each."""
+    for finding in findings:
+        if finding.severity != "pass":
+            fix = f" ({finding.fix})" if finding.fix else ""
+            line(
+                f"{finding.severity}: {finding.host}: {finding.check}: {finding.what}{fix}",
+                file=sys.stderr,
+                wraps=False,
+            )
+    say_where(" ".join(finding.fix for finding in findings))
+
+
+def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> None:
+    """Raise NoQuorumError if the login failed on every host."""
+    silent = [finding for finding in findings if finding.check == "host" and finding.severity == "fail"]
+    if len(silent) == len(cluster.hosts):
+        causes = [f"{finding.host}: {finding.what}" for finding in silent]
+        raise NoQuorumError(f"cannot reach any host of {cluster.name}", causes=causes, hint=silent[0].fix)

@@ -1,0 +1,285 @@
+"""`raftctl config`: show and change the settings of the running cluster."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from raftctl.cli.app import App
+from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.output import Output
+from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
+from raftctl.errors import RaftctlError, RefusedError, UsageError
+
+if TYPE_CHECKING:
+    from raftctl.client.cluster import Cluster
+    from raftctl.cluster.state import ClusterState, Settings
+    from raftctl.status.model import ClusterStatus
+
+app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
+
+DECISION_SECONDS = 10.0
+SYNC_SECONDS = 30.0  # for the replicas to follow `acknowledge_from: disk`
+MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
+UNCHANGED = "nothing to do: the cluster already uses these settings"
+
+Changes = Annotated[
+    list[str],
+    typer.Argument(metavar="KEY=VALUE...", help="A setting and its new value, for example failover.cooldown=30s."),
+]
+
+
+@app.command("show")
+@with_options
+def show(options: Options) -> None:
+    """Show the current settings, and how they differ from the inventory.
+
+    Example: raftctl config show"""
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.lookup import OwnCluster
+    from raftctl.inventory.group_settings import with_kept
+    from raftctl.inventory.load import as_written
+
+    cluster = open_cluster(options)
+    state = _state(cluster, options)
+    running = as_written(state.settings, state.engine)
+    listed = running
+    if not isinstance(cluster.inventory, OwnCluster):
+        listed = as_written(with_kept(cluster.inventory, state.settings), state.engine)
+    live = _group_settings(cluster, state, options)
+    if options.output is not Output.TABLE:
+        differs = [name for name in running if running[name] != listed[name]]
+        number = state.settings_number
+        value = {"number": number, "settings": running, "inventory": listed, "differs": differs, "live": live}
+        emit(value, options.output)
+        return
+    rows = [
+        [
+            Cell(name),
+            Cell(_text(value)),
+            Cell("" if value == listed[name] else f"{_text(listed[name])} in the inventory has no effect", "yellow"),
+        ]
+        for name, value in running.items()
+    ]
+    screen = console()
+    screen.print(table([Column("SETTING"), Column("VALUE"), Column("", wraps=True)], rows, screen.width))
+    if live:
+        names = next(iter(live.values()))
+        values = {name: _on_members(name, live) for name in names}
+        shown = [[Cell("" if i else name), Cell(text)] for name in names for i, text in enumerate(values[name])]
+        screen.print(table([Column("GROUP_REPLICATION_..."), Column("IN MYSQLD", wraps=True)], shown, screen.width))
+    line(f"number of changes since the cluster was bootstrapped: {state.settings_number}")
+
+
+@app.command("set")
+@with_options
+def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Change settings of the running cluster.
+
+    Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
+    raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface. With `engine: group` also:
+    group.single_primary_mode, group.member_expel_timeout, group.unreachable_majority_timeout, group.exit_state_action,
+    group.consistency. The inventory file does not change: write the new values into it yourself.
+
+    vip.address=none removes the virtual IP. A new one is first checked on the hosts, through SSH.
+
+    If a change raises the cluster version, the plan says so: you cannot roll back to raftctl 1.0.0 afterwards.
+
+    Example: raftctl config set durability=all failover.cooldown=30s
+    """
+    if empty := [text for text in changes if text.strip() in ("vip.address=", "vip.interface=")]:
+        raise UsageError(f"{empty[0]} has no value", hint=f"to remove the setting, write {empty[0].strip()}none")
+    asked = parse_settings(changes)
+    _change(options, lambda _state: _parsed(asked), dry_run=dry_run, yes=yes, confirms="acknowledge_from" in asked)
+
+
+@app.command("undo")
+@with_options
+def undo(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Undo the last change to the settings.
+
+    Example: raftctl config undo --dry-run
+    """
+    from raftctl.inventory.load import as_written
+
+    def before(state: ClusterState) -> Mapping[str, Any]:
+        if state.settings_before is None:
+            raise RefusedError(
+                "the settings have never been changed", reason="nothing-to-do", hint="see `raftctl config show`"
+            )
+        return as_written(state.settings_before, state.engine)
+
+    _change(options, before, dry_run=dry_run, yes=yes)
+
+
+@app.command("edit")
+@with_options
+def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Change the settings in an editor ($EDITOR).
+
+    Example: raftctl config edit
+    """
+    import yaml
+
+    from raftctl.inventory.load import as_written
+    from raftctl.inventory.yaml_file import parse_yaml
+
+    def edited(state: ClusterState) -> Mapping[str, Any]:
+        text = yaml.safe_dump(as_written(state.settings, state.engine), sort_keys=False)
+        found = parse_yaml(_in_editor(text.encode()), name="the edited text")
+        if not isinstance(found, dict):
+            raise UsageError("the edited text contains no settings", hint="keep the form `name: value` on each line")
+        return found
+
+    _change(options, edited, dry_run=dry_run, yes=yes)
+
+
+def _in_editor(text: bytes) -> bytes:
+    """Let the user edit `text` and return the result. Raises RaftctlError."""
+    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or ("vi" if sys.stdin.isatty() else "")
+    if not editor:
+        raise UsageError("cannot start an editor: there is no terminal", hint="use `raftctl config set`, or set EDITOR")
+    with tempfile.NamedTemporaryFile(prefix="raftctl-", suffix=".yaml") as file:
+        file.write(text)
+        file.flush()
+        try:
+            done = subprocess.run([*shlex.split(editor), file.name], check=False)
+        except (OSError, ValueError) as error:
+            raise RaftctlError(f"cannot run the editor {editor}", causes=[error], hint="set EDITOR") from None
+        if done.returncode != 0:
+            raise RaftctlError(f"{editor} ended with status {done.returncode}, so no setting was changed")
+        return Path(file.name).read_bytes()  # an editor may have replaced the file
+
+
+def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms: bool = False) -> None:
+    """`confirms`: look whether the replicas follow `acknowledge_from: disk`, also if it was set earlier."""
+    from raftctl.client.acknowledging import wait_until_synced
+    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.client.lookup import require_operator
+    from raftctl.cluster.request_bodies import SettingsRequest
+    from raftctl.cluster.state import FIRST_CLUSTER_VERSION
+    from raftctl.cluster.timers import version_for
+    from raftctl.inventory.load import as_written, changed_settings
+
+    cluster = open_cluster(options)
+    require_operator(cluster.inventory)
+    now = cluster.require_quorum(options.timeout)
+    state = _state(cluster, options)
+    settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, wanted(state))
+    _check_timers(state, settings)
+    after = as_written(settings, state.engine)
+    plan = _differences(as_written(state.settings, state.engine), after) + _consequences(now, state, settings)
+    moves_vip = [state.settings.vip_address, state.settings.vip_interface] != [
+        settings.vip_address,
+        settings.vip_interface,
+    ]
+    if moves_vip:
+        from raftctl.cli.commands import config_vip
+
+        plan += config_vip.consequences(cluster.inventory, state, settings)
+    question = f"Change these settings of {cluster.name}?"
+    if not approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
+        return
+    if moves_vip and settings.vip_address:
+        config_vip.tell_interfaces(cluster.inventory, state)
+    if plan:
+        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
+        cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
+    late = []
+    may_lag = confirms and state.cluster_version > FIRST_CLUSTER_VERSION  # the first version has only `disk`
+    if settings.acknowledge_from == "disk" and (may_lag or state.settings.acknowledge_from == "memory"):
+        late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
+    version = max(state.cluster_version, version_for(state, settings))
+    value = {"changed": bool(plan), "settings": after, "cluster_version": version, "not_yet_synced": late}
+    result(plan or [UNCHANGED], value, options.output)
+    if late:
+        text = f"the setting is changed, but {', '.join(late)} may still acknowledge from memory: see `raftctl status`"
+        line(text, "yellow", label="warning: ", file=sys.stderr)
+    if moves_vip and settings.vip_address:
+        config_vip.wait_until_held(cluster, settings.vip_address, options.timeout)
+
+
+def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
+    """Return what the operator must know before the change. Raises RefusedError, also in a dry run."""
+    from raftctl.cluster.durability import describe_storage
+    from raftctl.cluster.timers import version_for
+    from raftctl.cluster.versions import FIRST_RELEASE
+
+    is_new = wanted.acknowledge_from != state.settings.acknowledge_from
+    lines = [describe_storage(wanted)] if is_new and wanted.durability != "async" else []
+    if (version := version_for(state, wanted)) <= state.cluster_version:
+        return lines
+    if is_new and wanted.durability == "async":
+        text = "acknowledge_from has no effect with `durability: async`: no replica acknowledges"
+        raise RefusedError(text, reason="invalid-settings", hint="set it together with another durability")
+    # As the leader, that release would drop a setting that it does not know, and report success.
+    if old := [row.name for row in now.members if row.raftctl_version == FIRST_RELEASE]:
+        text = f"this change needs cluster version {version}, but raftctl {FIRST_RELEASE} runs on {', '.join(old)}"
+        raise RefusedError(text, reason="needs-upgrade", hint="upgrade all members with `raftctl bootstrap`")
+    rise = f"cluster version: {state.cluster_version} -> {version}"
+    return [*lines, f"{rise}. This ends the way back to raftctl {FIRST_RELEASE}; `config undo` does not restore it"]
+
+
+def _check_timers(state: ClusterState, wanted: Settings) -> None:
+    """Refuse absurd Raft timers before the question, and also in a dry run. Raises UsageError."""
+    from raftctl.planner.timers import refuse_change
+
+    for refusal in refuse_change(state, wanted):
+        hint = "the defaults are 1s and 300ms. A silent primary is replaced after about one election timeout"
+        raise UsageError(f"raft.{refusal.text}", hint=hint)
+
+
+def _state(cluster: Cluster, options: Options) -> ClusterState:
+    """Return the cluster state from the first member to answer. Raises NoQuorumError."""
+    from raftctl.cluster.facts import MemberFacts
+
+    now = cluster.status(options.timeout)
+    facts = cluster.api.fetch(cluster.in_order(now), "/v1/member", options.timeout or DECISION_SECONDS, MemberFacts)
+    return facts.state
+
+
+def _group_settings(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, str]]:
+    """Return each reachable member's Group Replication settings. Empty with semi-sync."""
+    from raftctl.cluster.facts import MemberFacts
+    from raftctl.cluster.state import Engine
+
+    if state.engine is not Engine.GROUP:
+        return {}
+    members = {name: state.members[name] for name in state.data_members}
+    answers = cluster.api.fetch_all(members, "/v1/member", options.timeout or MEMBER_SECONDS, MemberFacts)
+    seen = {name: facts.report.observation for name, facts in answers.items() if isinstance(facts, MemberFacts)}
+    return {name: found.group.settings for name, found in seen.items() if found and found.group}
+
+
+def _on_members(setting: str, live: Mapping[str, Mapping[str, str]]) -> list[str]:
+    """Return the value of `setting`, or one line per member if the values differ."""
+    values = {member: settings.get(setting, "") for member, settings in live.items()}
+    if len(set(values.values())) == 1:
+        return [next(iter(values.values()))]
+    return [f"{member}: {value}" for member, value in values.items()]
+
+
+def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str]:
+    return [
+        f"{name}: {_text(before[name])} -> {_text(value)}" for name, value in after.items() if value != before[name]
+    ]
+
+
+def _text(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool | None) else str(value)
+
+
+def _parsed(changes: Mapping[str, str]) -> dict[str, Any]:
+    """Parse the values as YAML, like the inventory does."""
+    from raftctl.inventory.yaml_file import parse_yaml
+
+    return {name: parse_yaml(text.encode(), name=f"the value of {name}") for name, text in changes.items()}

@@ -1,0 +1,76 @@
+"""What `raftctl config` does when the virtual IP changes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from raftctl.bootstrap import vip_on_host
+from raftctl.bootstrap.checks.finding import failures
+from raftctl.bootstrap.checks.vip_checks import Situation, check_vip
+from raftctl.cli.commands.bootstrap import show_findings
+from raftctl.client.cluster import Cluster
+from raftctl.client.waiting import on_all, poll
+from raftctl.cluster.state import ClusterState, Settings
+from raftctl.cluster.vip import parse_address
+from raftctl.errors import HostError, RaftctlError, RefusedError
+from raftctl.hosts.reach import reach
+from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
+from raftctl.status.model import IssueCode
+
+TAKE_SECONDS: Final = 10.0
+
+
+def consequences(inventory: ClusterInventory, state: ClusterState, wanted: Settings) -> list[str]:
+    """Check the hosts, and return the lines for the plan. Raises RefusedError."""
+    old, new = (text and parse_address(text).ip for text in (state.settings.vip_address, wanted.vip_address))
+    known = Situation(primary=state.primary, is_in_use=old == new)
+    findings = check_vip(_members(inventory, state), wanted, known)
+    failed = failures(findings)
+    show_findings([finding for finding in findings if finding not in failed[:1]])
+    if failed:
+        raise RefusedError(
+            "cannot change the VIP",
+            reason="preflight",
+            causes=[f"{failed[0].host}: {failed[0].what}"],
+            hint=failed[0].fix,
+        )
+    lines = [f"{state.primary} releases {old}, and ends the connections to that address"] if old and old != new else []
+    return lines + ([f"{state.primary} holds {new}, which then moves with the primary"] if new and old != new else [])
+
+
+def tell_interfaces(inventory: ClusterInventory, state: ClusterState) -> None:
+    """Give each host its `raftctl_vip_interface`. Raises HostError if one that has this variable does not answer."""
+
+    def tell(host: InventoryHost) -> None:
+        try:
+            for file in vip_on_host.interface_files(host):
+                reach(host).write_file(file.path, file.data, mode=file.mode)
+        except HostError:
+            if host.vip_interface:
+                raise
+
+    on_all(tell, _members(inventory, state).hosts)
+
+
+def wait_until_held(cluster: Cluster, address: str, timeout: float | None) -> None:
+    """Raises RaftctlError if the primary does not get the address."""
+
+    def problem() -> str | None:
+        now = cluster.status()
+        missing = next((issue.text for issue in now.issues if issue.code is IssueCode.VIP_MISSING), None)
+        is_held = now.vip is not None and now.vip.address == address and now.vip.holder is not None
+        return missing or (None if is_held else f"no member holds {address} yet")
+
+    if why := poll(problem, timeout=timeout or TAKE_SECONDS):
+        raise RaftctlError(
+            f"the setting is changed, but the primary does not hold {address}",
+            causes=[why],
+            hint="see `raftctl status`, or run `raftctl config undo`",
+        )
+
+
+def _members(inventory: ClusterInventory, state: ClusterState) -> ClusterInventory:
+    hosts = inventory.with_ports(mysql_ports(state.members)).hosts
+    return msgspec.structs.replace(inventory, hosts=tuple(host for host in hosts if host.name in state.members))

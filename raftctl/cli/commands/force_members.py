@@ -1,0 +1,157 @@
+"""`raftctl force-members`: continue with the survivors after the majority is lost."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raftctl.cli.completion import members
+from raftctl.cli.confirmation import DryRun, require_a_name, say_plan, show_plan
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
+from raftctl.cli.views.render import result
+from raftctl.errors import RaftctlError, RefusedError, UsageError
+
+if TYPE_CHECKING:
+    from raftctl.inventory.model import ClusterInventory
+    from raftctl.planner.forced import ForcePlan, ForceRefusal
+
+Survivors = Annotated[
+    list[str],
+    typer.Argument(metavar="NAME...", autocompletion=members, help="All members that still work, including witnesses."),
+]
+Target = Annotated[
+    str | None, typer.Option("--to", metavar="NAME", help="The new primary [default: the one with the most data].")
+]
+Fence = Annotated[
+    bool, typer.Option("--fence", help="If a member that you did not name still answers, kill its mysqld over SSH.")
+]
+Confirm = Annotated[
+    str | None,
+    typer.Option("--confirm", metavar="CLUSTER", help="Give the cluster's name to skip the confirmation prompt."),
+]
+NotEnough = Annotated[bool, typer.Option("--yes", "-y", help="This command needs --confirm instead of --yes.")]
+
+
+@with_options
+def force_members(
+    options: Options,
+    survivors: Survivors,
+    to: Target = None,
+    fence: Fence = False,
+    confirm: Confirm = None,
+    dry_run: DryRun = False,
+    yes: NotEnough = False,
+) -> None:
+    """Recover a cluster that has permanently lost its majority.
+
+    If the lost hosts can be started again, start them instead: the cluster then recovers by itself, without loss.
+
+    Name every member that still works, and no other. The one with the most data becomes the primary. First the command
+    lists what may be lost, and asks for confirmation. It refuses if a member that you did not name still answers.
+
+    Example: raftctl force-members db4 db5 --dry-run
+    """
+    from raftctl.client.cluster import requester
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.cluster.state import Engine
+    from raftctl.operations import force_members as forced
+    from raftctl.planner.forced import ForceReason
+
+    require_a_name(to)
+    cluster = managed_cluster(options)
+    to = to and cluster.full_name(to)
+    names = tuple(sorted({cluster.host(cluster.full_name(name)).name for name in survivors}))
+    in_group = cluster.engine is Engine.GROUP
+    plan = _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=not dry_run)
+    steps = forced.describe(plan, in_group=in_group)
+    if dry_run:
+        show_plan(steps, options.output)
+        _show_losses(plan)
+        return
+    if confirm is None:
+        say_plan(steps, options.output)
+    _show_losses(plan)
+    _require_name(cluster.name, confirm, yes=yes)
+    if confirm is None:  # the operator took time to confirm: a lost primary may be back and accept writes
+        before, plan = plan, _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=True)
+        # A MySQL group may still accept writes, which changes the transaction counts in `losses`: do not compare them.
+        if forced.describe(plan, in_group=in_group) != steps or (plan.losses != before.losses and not in_group):
+            why = "the hosts have changed since you saw the plan: nothing was done"
+            raise RefusedError(why, reason=ForceReason.PLAN_CHANGED.value, hint="run the command again")
+    with shown() as progress:
+        forced.force(
+            cluster, plan, by=requester(), progress=progress, timeout=options.timeout or forced.TIMEOUT_SECONDS
+        )
+    text = f"{plan.target} is the primary of {cluster.name} now"
+    value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
+    result([text], value, options.output)
+
+
+def _ask_and_plan(
+    cluster: ClusterInventory, names: tuple[str, ...], *, target: str, may_fence: bool, wakes: bool
+) -> ForcePlan:
+    """Check all hosts and return the plan for `force-members`. Raises RefusedError.
+
+    `names`: the surviving members. If `wakes` is true, this function first starts their controllers."""
+    from raftctl.operations import force_members as forced
+    from raftctl.planner.engines import rules_for
+    from raftctl.planner.forced import judge_force
+
+    with shown() as progress:
+        progress("asking every host by API, MySQL and SSH")
+        if wakes:
+            forced.wake(cluster, names)
+        probes = forced.probe_survivors(cluster, names)
+    rules = rules_for(cluster.engine)
+    plan = judge_force(rules, cluster.members(), probes, survivors=names, target=target, may_fence=may_fence)
+    for name, found in probes.items():
+        typer.echo(f"{name} ({'survivor' if name in names else 'excluded'}): {forced.comment(found)}", err=True)
+    if isinstance(plan, list):
+        raise _refused(plan, [name for name, found in probes.items() if found.is_up])
+    return plan
+
+
+def _show_losses(plan: ForcePlan) -> None:
+    for text in plan.losses:
+        typer.echo(f"warning: {text}", err=True)
+
+
+def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
+    from raftctl.planner.forced import ForceReason
+
+    first = refusals[0]
+    named = f"To use the members that are up, run `raftctl force-members {' '.join(up)}`" if up else "No member is up"
+    hints = {
+        ForceReason.EXCLUDED_ANSWERS: "repair each member that still runs. Or use --fence, which needs SSH to it",
+        ForceReason.SURVIVOR_SILENT: "start this member's controller and mysqld. If `force-members` was interrupted, "
+        f"run that command again, without `--dry-run`. If the member is lost, leave out its name. {named}",
+        ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",
+        ForceReason.UNSOUND_DATA: "name a member with intact data too, or restore a backup: see docs/majority-lost.md",
+        ForceReason.NOT_NEEDED: "if writes still fail, see `raftctl status`. Also name every member that an "
+        "interrupted `force-members` has stopped. To exclude a working primary: stop its mysqld, remove its name "
+        "from the command, and add --fence",
+    }
+    return RefusedError(
+        "cannot force the membership",
+        reason=first.reason.value,
+        causes=[refusal.text for refusal in refusals],
+        hint=hints.get(first.reason, ""),
+    )
+
+
+def _require_name(name: str, given: str | None, *, yes: bool) -> None:
+    """Make the user confirm with the cluster's name. `--yes` is not enough.
+
+    Raises UsageError if it cannot ask for the name. Raises RaftctlError if the name is wrong."""
+    if given is None:
+        if yes or not sys.stdin.isatty():
+            raise UsageError(
+                "this command needs confirmation: it gives up all data that only the lost members have",
+                hint=f"use --confirm {name}",
+            )
+        given = typer.prompt(f"Type the cluster's name ({name}) to continue", err=True, default="", show_default=False)
+    if given != name:
+        raise RaftctlError(f"{given!r} is not the name of the cluster ({name}): nothing was changed")

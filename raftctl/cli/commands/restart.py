@@ -1,0 +1,107 @@
+"""`raftctl restart`: a rolling restart of mysqld."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import sys
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from raftctl.cli.commands.change_primary import CHANGE_SECONDS, carry_out
+from raftctl.cli.completion import members
+from raftctl.cli.confirmation import DryRun, Yes, approved
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
+from raftctl.cli.views.render import line, result
+from raftctl.client.selection import Via
+from raftctl.errors import RaftctlError, UsageError
+
+if TYPE_CHECKING:
+    from raftctl.client.cluster import Cluster
+    from raftctl.operations.restart import RollingRestart
+    from raftctl.status.model import ClusterStatus
+
+Names = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="NAME...", autocompletion=members, help="Restart only these members [default: all]."),
+]
+
+
+@with_options
+def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Restart mysqld on one member after the other.
+
+    The primary comes last, after one switchover. Each member must catch up before the next one restarts. Stops if the
+    cluster is not healthy, and refuses if writes would stop. --timeout is for each step [default: 1h].
+
+    Example: raftctl restart --dry-run
+    """
+    from raftctl.bootstrap.credentials.files import exclusive
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.lookup import require_operator
+
+    if not all(name.strip() for name in names or ()):
+        raise UsageError("a name is empty", hint="give the names of members, or none to restart all")
+    cluster = open_cluster(options)
+    require_operator(cluster.inventory)
+    # Two runs would both see a healthy cluster, and stop two members at once.
+    with contextlib.nullcontext() if dry_run else exclusive(cluster.inventory.credentials):
+        _restart(cluster, names or (), options, dry_run=dry_run, yes=yes)
+
+
+def _restart(cluster: Cluster, names: Sequence[str], options: Options, *, dry_run: bool, yes: bool) -> None:
+    from raftctl.client.cluster import requester
+    from raftctl.cluster.request_bodies import SwitchoverRequest
+    from raftctl.operations.restart import RollingRestart
+    from raftctl.operations.restart_plan import describe, warning
+
+    rolling = RollingRestart(cluster, timeout=options.timeout)
+    with shown(lines=False) as progress:
+        status, plan, target = rolling.prepare(names, progress)
+    question = f"Restart mysqld on {', '.join(plan.names)}?"
+    lines = [*describe(status, plan, target), *rolling.warnings]
+    if not approved(question, lines, options.output, dry_run=dry_run, yes=yes):
+        return
+    if yes:  # it shows no plan
+        for caution in filter(None, [warning(status, plan), *rolling.warnings]):
+            line(caution, "yellow", label="warning: ", file=sys.stderr)
+
+    def switch_over(before: ClusterStatus, planned: dict[str, Any]) -> str:
+        body = SwitchoverRequest(target=planned.get("target"), by=requester())
+        hook_seconds, timeout = float(planned.get("hook_seconds", 0)), options.timeout or CHANGE_SECONDS
+        return carry_out(cluster, before, "switchover", body, timeout=timeout, hook_seconds=hook_seconds).primary
+
+    began = time.monotonic()
+    try:
+        with shown() as progress:
+            rolling.run(switch_over, progress)
+    except KeyboardInterrupt:
+        interrupted = RaftctlError("interrupted; a restart or switchover that has begun goes on")
+        _add_way_on(interrupted, rolling, options)
+        raise interrupted from None
+    except RaftctlError as error:
+        _add_way_on(error, rolling, options)
+        raise
+    seconds, primary = time.monotonic() - began, rolling.primary
+    role = "is still the primary" if primary == plan.primary else "is now the primary"
+    text = f"restarted mysqld on {', '.join(rolling.done)} in {seconds:.0f} s; {primary} {role} of {cluster.name}"
+    value = {"restarted": rolling.done, "primary": primary, "before": plan.primary, "seconds": round(seconds, 3)}
+    result([text], value, options.output)
+
+
+def _add_way_on(error: RaftctlError, rolling: RollingRestart, options: Options) -> None:
+    """Add to `error` how far the run has come, and how to continue."""
+    error.add_note(f"restarted: {', '.join(rolling.done) or 'none'}; left: {', '.join(rolling.left) or 'none'}")
+    then = f"Then continue with `{command_for(rolling.left, options)}`" if rolling.left else "No restart is left to do"
+    error.hint = f"{error.hint or 'see `raftctl status`'}. {then}"
+
+
+def command_for(names: Sequence[str], options: Options) -> str:
+    """Return the command that restarts these members of the same cluster."""
+    given = {"-i": options.inventory, "-c": options.cluster, "--via": options.via is not Via.AUTO and options.via}
+    flags = [word for flag, value in given.items() if value for word in (flag, str(value))]
+    return shlex.join(["raftctl", *flags, "restart", *names])

@@ -1,0 +1,77 @@
+"""`raftctl rotate`: replace certificates and passwords while the cluster runs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raftctl.cli.app import App
+from raftctl.cli.confirmation import DryRun, Yes, approved
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
+from raftctl.cli.views.render import result
+
+if TYPE_CHECKING:
+    from raftctl.inventory.model import ClusterInventory
+
+app = App(help="Replace raftctl's own certificates and passwords.\n\nExample: raftctl rotate passwords --dry-run")
+
+Authority = Annotated[
+    bool,
+    typer.Option(
+        "--authority",
+        help="Also replace the CA. All old certificates become invalid. Copy the new ca.crt to HAProxy afterwards.",
+    ),
+]
+
+
+@app.command()
+@with_options
+def certificates(options: Options, authority: Authority = False, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Replace raftctl's own TLS certificates.
+
+    Replaces them on all hosts and on this machine. MySQL's certificates do not change. Nothing restarts. If
+    interrupted, run it again.
+
+    Example: raftctl rotate certificates --dry-run
+    """
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.operations import certificate_rotation as rotation
+
+    cluster = managed_cluster(options)
+    plan = rotation.plan_certificates(cluster, authority=authority)
+    if not approved(f"Replace the certificates of {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
+        return
+    new_authority = authority or rotation.is_unfinished(cluster.credentials)
+    timeout = options.timeout or rotation.TIMEOUT_SECONDS
+    with shown() as progress:
+        rotation.rotate_certificates(cluster, authority=authority, progress=progress, timeout=timeout)
+    _report(options, cluster, "certificates", ", and its ca.crt to HAProxy and Prometheus" if new_authority else "")
+
+
+@app.command()
+@with_options
+def passwords(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Replace the passwords of raftctl's own MySQL accounts.
+
+    The passwords of your own accounts do not change. Nothing restarts. If interrupted, run it again.
+
+    Example: raftctl rotate passwords --dry-run
+    """
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.operations.password_rotation import TIMEOUT_SECONDS, plan_passwords, rotate_passwords
+
+    cluster = managed_cluster(options)
+    plan = plan_passwords(cluster)
+    if not approved(f"Replace the passwords of {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
+        return
+    with shown() as progress:
+        rotate_passwords(cluster, progress=progress, timeout=options.timeout or TIMEOUT_SECONDS)
+    _report(options, cluster, "passwords")
+
+
+def _report(options: Options, cluster: ClusterInventory, what: str, also: str = "") -> None:
+    copy = f"copy {cluster.credentials} to the other machines where you run raftctl{also}"
+    text = f"replaced the {what} of {cluster.name}; {copy}"
+    result([text], {"done": True, "text": text}, options.output)

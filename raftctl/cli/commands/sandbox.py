@@ -1,0 +1,329 @@
+"""`raftctl sandbox`: run a test cluster on this machine and cause faults in it."""
+
+from __future__ import annotations
+
+import enum
+import shlex
+import shutil
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raftctl.cli.app import App
+from raftctl.cli.confirmation import parse_settings
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
+from raftctl.cli.views.render import result
+from raftctl.errors import UsageError
+from raftctl.migrations.old_names import open_gate
+
+if TYPE_CHECKING:
+    from raftctl.sandbox.base import Target
+    from raftctl.sandbox.cluster import AnySandbox
+
+app = App(help="Run a test cluster on this machine and cause faults in it.\n\nExample: raftctl sandbox up /tmp/s")
+
+
+class Network(enum.StrEnum):
+    LOOPBACK = "loopback"
+    NETNS = "netns"
+
+
+class Driver(enum.StrEnum):
+    LOCAL = "local"
+    DOCKER = "docker"
+
+
+class EngineChoice(enum.StrEnum):
+    SEMI_SYNC = "semi-sync"
+    GROUP = "group"
+
+
+class Part(enum.StrEnum):
+    """The part of a host that a fault affects. `guard` means the same as `watchdog`."""
+
+    MYSQLD = "mysqld"
+    CONTROLLER = "controller"
+    WATCHDOG = "watchdog"
+    GUARD = "guard"  # the former name of `watchdog`
+    HOST = "host"
+
+    @property
+    def target(self) -> Target:
+        from raftctl.sandbox.base import Target
+
+        return Target.WATCHDOG if self is Part.GUARD else Target(self.value)
+
+
+Directory = Annotated[Path, typer.Argument(metavar="DIR", help="The directory of the test cluster.")]
+Member = Annotated[str, typer.Argument(metavar="NAME", help="The member, for example db1 or w1.")]
+WhichPart = Annotated[
+    Part, typer.Argument(metavar="PART", help="mysqld, controller, watchdog or host [default: host].")
+]
+Ungated = Annotated[bool, typer.Option("--ungated", hidden=True)]  # mysqld does not wait for the pre-start check
+
+
+def _open(directory: Path) -> AnySandbox:
+    from raftctl.sandbox.cluster import open_sandbox
+
+    return open_sandbox(directory)
+
+
+@app.command("up")
+@with_options
+def up(
+    options: Options,
+    directory: Directory,
+    nodes: Annotated[int | None, typer.Option(metavar="N", help="Number of members with MySQL [default: 3].")] = None,
+    witnesses: Annotated[int, typer.Option(metavar="N", help="Number of members that only vote: w1, w2, ...")] = 0,
+    engine: Annotated[EngineChoice | None, typer.Option(help="Replication engine [default: semi-sync].")] = None,
+    network: Annotated[
+        Network, typer.Option(help="loopback: hosts share one address. netns: each has its own (needs root).")
+    ] = Network.LOOPBACK,
+    driver: Annotated[
+        Driver, typer.Option(help="Run each host as local processes, or as a container with systemd and SSH.")
+    ] = Driver.LOCAL,
+    settings: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--set", metavar="KEY=VALUE", help="Cluster setting, for example failover.cooldown=5s. Can be repeated."
+        ),
+    ] = None,
+    mysql_options: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="[NAME:]FILE",
+            help="Your own my.cnf, for all members or for one. The sandbox uses a copy, with its own paths, addresses "
+            "and ports. Can be repeated.",
+        ),
+    ] = None,
+    no_bootstrap: Annotated[
+        bool,
+        typer.Option("--no-bootstrap", help="Start only the MySQL servers, to rehearse `doctor` and `bootstrap`."),
+    ] = False,
+    vip: Annotated[
+        bool,
+        typer.Option("--vip", help="Give the cluster a virtual IP that this machine reaches. Needs --network netns."),
+    ] = False,
+    base_image: Annotated[str | None, typer.Option(hidden=True)] = None,
+) -> None:
+    """Start a test cluster in DIR and wait until it is healthy.
+
+    Creates the cluster if DIR has none. Otherwise starts everything in it that is down; that needs no flags.
+
+    Example: raftctl sandbox up /tmp/s --nodes 3
+    """
+    from raftctl.sandbox.dba_files import read_argument
+    from raftctl.sandbox.layout import BASE_IMAGE, Shape
+    from raftctl.sandbox.up import bring_up
+
+    if driver is Driver.DOCKER and network is Network.NETNS:
+        raise UsageError(
+            "--network netns works only with --driver local", hint="omit it: containers have their own network"
+        )
+    if driver is Driver.LOCAL and base_image is not None:
+        raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
+    shape = Shape(
+        nodes=3 if nodes is None else nodes,
+        witnesses=witnesses,
+        namespaces=network is Network.NETNS,
+        settings=parse_settings(settings or ()) | ({} if engine is None else {"engine": engine.value}),
+        image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
+        mysql_options=tuple(read_argument(argument, _warn) for argument in mysql_options or ()),
+        bootstrap=not no_bootstrap,
+        vip=vip,
+    )
+    given = None if nodes is None and shape == Shape() else shape
+    with shown() as progress:
+        sandbox = bring_up(directory, given, timeout=options.timeout, progress=progress)
+    inventory = shlex.quote(str(sandbox.inventory))
+    text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {inventory} status"
+    lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)
+    if address := sandbox.layout.cluster_settings.get("vip.address"):
+        lines.append(f"the VIP in its inventory is {address}")
+    if sandbox.layout.mysql_options:
+        lines.insert(0, f"your options, with the sandbox's changes marked: {sandbox.directory}/NAME/dba-*.cnf")
+    _report(sandbox, lines, options)
+
+
+def _warn(text: str) -> None:
+    typer.echo(f"warning: {text}", err=True)
+
+
+def _before_bootstrap(sandbox: AnySandbox) -> list[str]:
+    from raftctl.sandbox.distribution import find_or_fetch
+
+    layout, inventory = sandbox.layout, shlex.quote(str(sandbox.inventory))
+    servers = [member for member in layout.members if not member.witness]
+    client = ["mysql"] if shutil.which("mysql") else find_or_fetch().client_argv
+    # --no-defaults: this machine's option files may hold the address and password of a real server
+    login = [*client, "--no-defaults", "-u", "root", "-S", str(layout.place(sandbox.directory, servers[0]).socket)]
+    return [
+        f"the servers run, without raftctl: {', '.join(f'{m.name} ({m.address}:{m.mysql_port})' for m in servers)}",
+        f"log in as root, without a password: {shlex.join(login)}",
+        f"check them: raftctl -i {inventory} doctor",
+        f"set the cluster up: raftctl -i {inventory} bootstrap",
+    ]
+
+
+def _report(sandbox: AnySandbox, lines: list[str], options: Options) -> None:
+    result(lines, {"members": sandbox.layout.names, "inventory": str(sandbox.inventory)}, options.output)
+
+
+@app.command("add")
+@with_options
+def add(
+    options: Options,
+    directory: Directory,
+    witness: Annotated[bool, typer.Option("--witness", help="Start a host that only votes, without MySQL.")] = False,
+) -> None:
+    """Start another host and write it into the inventory.
+
+    It is not a member yet: `raftctl member add NAME` adds it to the cluster.
+
+    Example: raftctl sandbox add /tmp/s
+    """
+    from raftctl.sandbox.cluster import exclusive
+
+    sandbox = _open(directory)
+    with exclusive(sandbox.directory), shown() as progress:
+        name = sandbox.add(witness=witness, progress=progress)
+    text = f"{name} is up; `raftctl -i {shlex.quote(str(sandbox.inventory))} member add {name}` adds it to the cluster"
+    _report(sandbox, [text] if sandbox.has_cluster() else [f"{name} is up", *_before_bootstrap(sandbox)], options)
+
+
+@app.command("down")
+@with_options
+def down(
+    _: Options,
+    directory: Directory,
+    purge: Annotated[bool, typer.Option("--purge", help="Also delete DIR with all data.")] = False,
+) -> None:
+    """Stop the test cluster and keep its data.
+
+    `raftctl sandbox up DIR` starts it again.
+
+    Example: raftctl sandbox down /tmp/s
+    """
+    from raftctl.sandbox.cluster import exclusive
+
+    sandbox = _open(directory)
+    with exclusive(sandbox.directory):
+        if purge:
+            sandbox.down(purge=True)
+        else:
+            sandbox.shut_down()
+
+
+@app.command("kill")
+@with_options
+def kill(
+    _: Options,
+    directory: Directory,
+    name: Member,
+    part: WhichPart = Part.HOST,
+    no_restart: Annotated[bool, typer.Option("--no-restart", help="Keep the killed process down.")] = False,
+) -> None:
+    """Kill a host or one of its processes with SIGKILL.
+
+    A host or a controller stays down until `sandbox start`. mysqld and the watchdog restart automatically.
+    For a host this is a loss of power: after `sandbox start`, the member counts as rebooted.
+
+    Example: raftctl sandbox kill /tmp/s db1 mysqld
+    """
+    _open(directory).kill(name, part.target, restart=not no_restart)
+
+
+@app.command("stop")
+@with_options
+def stop(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+    """Stop a host or one of its processes cleanly.
+
+    If the host is the primary, another member takes over first. To start it again, use `sandbox start`.
+
+    Example: raftctl sandbox stop /tmp/s db1"""
+    _open(directory).stop(name, part.target)
+
+
+@app.command("freeze")
+@with_options
+def freeze(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+    """Freeze a host or one of its processes (SIGSTOP).
+
+    Its connections stay open, but it does not answer.
+
+    Example: raftctl sandbox freeze /tmp/s db2 mysqld
+    """
+    _open(directory).freeze(name, part.target)
+
+
+@app.command("thaw")
+@with_options
+def thaw(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+    """Let a frozen host or process continue (SIGCONT).
+
+    Example: raftctl sandbox thaw /tmp/s db2 mysqld
+    """
+    _open(directory).thaw(name, part.target)
+
+
+@app.command("start")
+@with_options
+def start(
+    _: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST, ungated: Ungated = False
+) -> None:
+    """Start a host or process again after `kill` or `stop`.
+
+    Example: raftctl sandbox start /tmp/s db1
+    """
+    sandbox = _open(directory)
+    if ungated:
+        open_gate(sandbox.inventory, name)
+    sandbox.start(name, part.target)
+
+
+@app.command("partition")
+@with_options
+def partition(
+    _: Options,
+    directory: Directory,
+    sides: Annotated[
+        list[str], typer.Argument(metavar="A,B...", help="The members on one side of the partition, with commas.")
+    ],
+    one_way: Annotated[
+        bool, typer.Option("--one-way", help="Drop only packets from the first side to the second.")
+    ] = False,
+) -> None:
+    """Cause a network partition: its sides cannot reach each other.
+
+    Each argument lists the members of one side. All remaining members are one more side.
+    Earlier partitions stay. The sandbox must use --network netns or --driver docker.
+
+    Example: raftctl sandbox partition /tmp/s db1 db2,db3"""
+    _open(directory).partition([side.split(",") for side in sides], one_way=one_way)
+
+
+@app.command("heal")
+@with_options
+def heal(_: Options, directory: Directory) -> None:
+    """End all network partitions.
+
+    Example: raftctl sandbox heal /tmp/s
+    """
+    _open(directory).heal()
+
+
+@app.command("demo")
+@with_options
+def demo(_: Options, directory: Annotated[Path | None, typer.Option(hidden=True)] = None) -> None:
+    """Show a failover on a new cluster on this machine.
+
+    Starts three MySQL servers and a writer, and kills the primary. Shows that no acknowledged write is lost. Takes
+    about a minute and leaves nothing behind.
+
+    Example: raftctl sandbox demo
+    """
+    from raftctl.cli.commands.demo import run
+
+    run(directory)

@@ -1,0 +1,76 @@
+"""`raftctl status`: show the status of clusters as a table, a tree, JSON or YAML."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raftctl.cli.options import Options, seconds, with_options
+from raftctl.cli.output import Output
+from raftctl.cli.views import render
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+    from raftctl.status.model import ClusterStatus
+
+NO_QUORUM = 3
+
+
+@with_options
+def status(
+    options: Options,
+    watch: Annotated[bool, typer.Option("--watch", "-w", help="Refresh until Ctrl-C.")] = False,
+    interval: Annotated[
+        float,
+        typer.Option(
+            "--interval",
+            metavar="DURATION",
+            parser=seconds,
+            show_default=False,
+            help="Time between refreshes with --watch [default: 1s].",
+        ),
+    ] = 1.0,
+    tree: Annotated[bool, typer.Option("--tree", help="Show who replicates from whom.")] = False,
+) -> None:
+    """Show the cluster's health, primary, members and problems.
+
+    Says for each problem what to do. Exits with code 3 if a cluster has no quorum or does not answer.
+
+    If the inventory has several clusters, shows one line for each, the worst first. For this overview, it asks only
+    one controller per cluster, unless that controller cannot reach all members. `-c NAME` shows one cluster in full.
+
+    Example: raftctl status --watch
+    """
+    from raftctl.client.cluster import status_of_all
+
+    ask = status_of_all(options)
+
+    def draw(found: list[ClusterStatus], width: int) -> RenderableType:
+        from raftctl.cli.views import status as status_view
+
+        return status_view.draw(found, width, tree=tree, wide=options.wide, live=watch)
+
+    if watch and options.output is Output.TABLE:
+        render.watch(lambda width: draw(ask(), width), lambda: time.sleep(interval), wide=options.wide)
+    while True:
+        found = ask()
+        if options.output is Output.TABLE:
+            screen = render.console(wide=options.wide)
+            screen.print(draw(found, screen.width), crop=False)
+        else:
+            render.emit(found[0] if len(found) == 1 else found, options.output, compact=watch)
+        if not watch:
+            break
+        time.sleep(interval)
+    if not all(_answers(now) for now in found):
+        raise typer.Exit(NO_QUORUM)
+
+
+def _answers(now: ClusterStatus) -> bool:
+    """Whether the cluster has a quorum.
+
+    If raftctl did not ask any controller, return True if at least one mysqld answered."""
+    return any(row.via for row in now.members) if now.unasked else now.quorum.ok

@@ -1,0 +1,266 @@
+"""Map the cluster's status to a Nagios state, text and performance data. Does no I/O.
+
+If the quorum is lost or unknown, every kind of check is CRITICAL, because no member's answer can be trusted."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import math
+from collections.abc import Iterable, Sequence
+
+from raftctl.cluster.facts import MySQLState
+from raftctl.errors import UsageError
+from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
+
+TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
+
+
+class Level(enum.IntEnum):
+    """Nagios states; the values are the exit codes."""
+
+    OK = 0
+    WARNING = 1
+    CRITICAL = 2
+    UNKNOWN = 3
+
+
+@dataclasses.dataclass(frozen=True)
+class Range:
+    """A Nagios range. A value outside the range causes an alert; `inside` reverses this."""
+
+    text: str
+    low: float
+    high: float
+    inside: bool = False
+
+    @classmethod
+    def parse(cls, text: str) -> Range:
+        """Read `10`, `10:`, `~:10`, `10:60` or `@10:60`. A number may have a unit: `90s`, `2m`. Raises UsageError."""
+        from raftctl.inventory.fields import parse_duration
+
+        def number(part: str) -> float:
+            return parse_duration(part if part[-1:].isalpha() else part + "s")
+
+        low, colon, high = text.removeprefix("@").rpartition(":")
+        try:
+            start = -math.inf if low == "~" else number(low) if colon else 0.0
+            end = math.inf if colon and not high else number(high)
+        except ValueError:
+            start, end = 1.0, 0.0
+        if start > end:
+            raise UsageError(f"{text!r} is not a Nagios range", hint="use for example 10, 10:60 or 2m")
+        return cls(text, start, end, text.startswith("@"))
+
+    def alerts(self, value: float) -> bool:
+        return (self.low <= value <= self.high) is self.inside
+
+    def __str__(self) -> str:
+        """Format for performance data, in seconds."""
+        ends = "" if self.high == math.inf else f"{self.high:g}"
+        starts = "~:" if self.low == -math.inf else f"{self.low:g}:" if self.low or not ends else ""
+        return f"{'@' if self.inside else ''}{starts}{ends}"
+
+
+LAG_WARNING = Range("10", 0.0, 10.0)
+LAG_CRITICAL = Range("60", 0.0, 60.0)
+
+
+class Topic(enum.StrEnum):
+    ALL = "all"
+    QUORUM = "quorum"
+    PRIMARY = "primary"
+    REPLICATION = "replication"
+    LAG = "lag"
+    CONTROLLERS = "controllers"
+
+
+_CODES: dict[Topic, set[IssueCode]] = {
+    Topic.ALL: set(IssueCode) - {IssueCode.REPLICA_LAGGING},
+    Topic.QUORUM: {IssueCode.NO_QUORUM},
+    Topic.PRIMARY: {
+        IssueCode.NOT_INITIALIZED,
+        IssueCode.CHANGE_UNDER_WAY,
+        IssueCode.NO_PRIMARY,
+        IssueCode.PRIMARY_NOT_WRITABLE,
+        IssueCode.PRIMARY_UNREACHABLE,
+        IssueCode.TWO_WRITABLE,
+        IssueCode.TWO_BRANCHES,
+        IssueCode.CONNECTIONS_USED_UP,
+        IssueCode.ACTION_FAILING,
+        IssueCode.VIP_MISSING,
+        IssueCode.WRITES_STALLED,
+        IssueCode.VIP_NOT_READY,
+        IssueCode.DATA_DAMAGED,
+    },
+    Topic.REPLICATION: {
+        IssueCode.ACKS_SHORT,
+        IssueCode.SEMI_SYNC_OFF,
+        IssueCode.MYSQLD_DOWN,
+        IssueCode.MYSQLD_UNRESPONSIVE,
+        IssueCode.DISK_STALLED,
+        IssueCode.DISK_FULL,
+        IssueCode.DATA_DAMAGED,
+        IssueCode.MYSQLD_UNKNOWN,
+        IssueCode.FENCED,
+        IssueCode.JOINING,
+        IssueCode.REBUILDING,
+        IssueCode.REPLICA_NOT_REPLICATING,
+        IssueCode.NOT_IN_SYNC_SET,
+        IssueCode.NOT_ACKNOWLEDGING,
+        IssueCode.ERRANT_TRANSACTIONS,
+        IssueCode.UNFIT,
+        IssueCode.ROWS_MISSING,
+        IssueCode.DATA_NOT_REPLICATED,
+        IssueCode.DATA_KEPT,
+        IssueCode.PATH_FAILS,
+        IssueCode.WRITES_UNPROTECTED,
+        IssueCode.MYSQLD_CERTIFICATE,
+        IssueCode.SINGLE_POINT_OF_FAILURE,
+    },
+    Topic.LAG: set(),
+    Topic.CONTROLLERS: {
+        IssueCode.MEMBER_UNREACHABLE,
+        IssueCode.NO_LEADER_CONTACT,
+        IssueCode.NOT_A_MEMBER,
+        IssueCode.CERTIFICATE_EXPIRES,
+    },
+}
+
+
+@dataclasses.dataclass(frozen=True)
+class CheckResult:
+    """One line of output and the exit code."""
+
+    level: Level
+    text: str
+    perfdata: tuple[str, ...] = ()
+
+    def line(self) -> str:
+        """Format as `RAFTCTL OK - text|perfdata`. A `|` in the text becomes `/`."""
+        text = " ".join(self.text.replace("|", "/").split())
+        return f"RAFTCTL {self.level.name} - {text}" + (f"|{' '.join(self.perfdata)}" if self.perfdata else "")
+
+
+def lines(results: Sequence[CheckResult]) -> str:
+    """Format one line for each cluster, in the order of `results`.
+
+    Nagios reads everything after a `|` in the last line as performance data, so that line holds the data of all
+    clusters. With several clusters, each label starts with its cluster's name."""
+    if len(results) == 1:
+        return results[0].line()
+    perfdata = tuple(f"{result.text.partition(':')[0]}_{value}" for result in results for value in result.perfdata)
+    *others, last = (dataclasses.replace(result, perfdata=()) for result in results)
+    return "\n".join(result.line() for result in (*others, dataclasses.replace(last, perfdata=perfdata)))
+
+
+def judge(
+    status: ClusterStatus, topic: Topic, *, warning: Range = LAG_WARNING, critical: Range = LAG_CRITICAL
+) -> CheckResult:
+    """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
+    problems = list(_issues(status, _CODES[topic] | {IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN}))
+    if topic in (Topic.ALL, Topic.QUORUM):
+        problems += _thin_quorum(status)
+    if topic in (Topic.ALL, Topic.LAG):
+        problems += _lagging(status, warning, critical, unknown_is_problem=topic is Topic.LAG)
+    problems.sort(key=lambda problem: -problem[0])
+    level = max((found for found, _ in problems), default=Level.OK)
+    texts = [text for _, text in problems[:TEXTS_MAX]]
+    if len(problems) > TEXTS_MAX:
+        texts.append(f"and {len(problems) - TEXTS_MAX} more")
+    text = "; ".join(texts) or _healthy_text(status, topic)
+    return CheckResult(level, f"{status.cluster}: {text}", tuple(_perfdata(status, topic, warning, critical)))
+
+
+def _issues(status: ClusterStatus, codes: Iterable[IssueCode]) -> Iterable[tuple[Level, str]]:
+    for issue in status.issues:
+        if issue.code in codes:
+            critical = issue.code.critical or issue.code is IssueCode.QUORUM_UNKNOWN
+            level = Level.CRITICAL if critical else Level.WARNING
+            yield level, f"{issue.member}: {issue.text}" if issue.member else issue.text
+
+
+def _thin_quorum(status: ClusterStatus) -> list[tuple[Level, str]]:
+    quorum = status.quorum
+    if quorum.ok and quorum.reachable == quorum.required < quorum.voters:
+        return [(Level.WARNING, f"quorum {quorum.reachable}/{quorum.voters}: no further voter may be lost")]
+    return []
+
+
+def _replicas(status: ClusterStatus) -> list[MemberRow]:
+    return [row for row in status.members if row.mysql is not None and row.name != status.primary]
+
+
+def _lagging(
+    status: ClusterStatus, warning: Range, critical: Range, *, unknown_is_problem: bool
+) -> Iterable[tuple[Level, str]]:
+    for row in _replicas(status):
+        if row.drained_until:
+            continue
+        lag = row.mysql.lag_seconds if row.mysql else None
+        if lag is not None and row.mysql and row.mysql.delay_seconds:
+            lag = max(lag - row.mysql.delay_seconds, 0.0)  # a delayed replica is meant to be that far behind
+        if lag is None:
+            if unknown_is_problem:
+                yield Level.WARNING, f"{row.name}: replication lag unknown"
+        elif critical.alerts(lag) or warning.alerts(lag):
+            yield Level.CRITICAL if critical.alerts(lag) else Level.WARNING, f"{row.name}: {lag:.1f} s behind"
+
+
+def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
+    quorum = status.quorum
+    vip = f", VIP {status.vip.address} on {status.vip.holder or 'no known host'}" if status.vip else ""
+    match topic:
+        case Topic.QUORUM:
+            return f"quorum {quorum.reachable}/{quorum.voters}, leader {status.leader}, term {status.term}"
+        case Topic.PRIMARY:
+            return f"primary {status.primary} is writable, epoch {status.epoch}{vip}"
+        case Topic.REPLICATION:
+            return f"{len(_working(status))} of {len(_replicas(status))} replicas replicate"
+        case Topic.LAG:
+            return f"largest lag {max(_lags(status).values(), default=0.0):.1f} s"
+        case Topic.CONTROLLERS:
+            return f"{_controllers(status)} of {len(status.members)} controllers answer"
+        case _:
+            return (
+                f"primary {status.primary}, quorum {quorum.reachable}/{quorum.voters}, "
+                f"can lose {status.failures_tolerated} of its members{vip}"
+            )
+
+
+def _working(status: ClusterStatus) -> list[MemberRow]:
+    return [row for row in _replicas(status) if row.mysql and row.mysql.state == MySQLState.REPLICA]
+
+
+def _lags(status: ClusterStatus) -> dict[str, float]:
+    """Return the lag of each replica for which it is known."""
+    found = {row.name: row.mysql.lag_seconds for row in _replicas(status) if row.mysql is not None}
+    return {name: lag for name, lag in found.items() if lag is not None}
+
+
+def _controllers(status: ClusterStatus) -> int:
+    return sum(1 for row in status.members if row.via is not None and row.raft.state is not None)
+
+
+def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Range) -> Iterable[str]:
+    """Yield the values as label=value[unit];warning;critical;min;max."""
+    quorum = status.quorum
+    every = topic is Topic.ALL
+    if every or topic is Topic.QUORUM:
+        yield f"voters={quorum.reachable};;{quorum.required}:;0;{quorum.voters}"
+        yield f"failures_tolerated={status.failures_tolerated};;;0"
+    if every or topic is Topic.PRIMARY:
+        yield f"waiting_commits={_or_unknown(status.at_risk.waiting_commits)};;;0"
+        yield f"epoch={_or_unknown(status.epoch)};;;0"
+    if every or topic is Topic.REPLICATION:
+        yield f"replicas={len(_working(status))};;;0;{len(_replicas(status))}"
+        yield f"transactions_at_risk={_or_unknown(status.at_risk.transactions)};;;0"
+    if every or topic is Topic.LAG:
+        for name, lag in _lags(status).items():
+            yield f"{name}_lag={lag:.3f}s;{warning};{critical};0"
+    if every or topic is Topic.CONTROLLERS:
+        yield f"controllers={_controllers(status)};;;0;{len(status.members)}"
+
+
+def _or_unknown(value: int | None) -> str:
+    return "U" if value is None else str(value)

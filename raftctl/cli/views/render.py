@@ -1,0 +1,175 @@
+"""All output of the command line: tables, JSON, YAML and errors.
+
+Every command imports this module, so its functions import the slow libraries only when they need them. Tables drop
+their least important columns on a narrow terminal. Colours appear only on a terminal.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, TextIO
+
+from raftctl.cli.output import Output
+from raftctl.cli.shipped import locations, with_paths
+from raftctl.cli.views.advised import has_command, with_selection
+from raftctl.controller.process.log_lines import printable
+from raftctl.errors import RaftctlError, RefusedError
+from raftctl.migrations.old_names import with_old_fields
+
+if TYPE_CHECKING:
+    from rich.console import Console, JustifyMethod, RenderableType
+
+_GAP = 2  # blanks between columns
+_UNLIMITED = 10_000
+_WRAPPED_MIN = 22  # minimum width of a column whose text wraps, in characters
+
+
+@dataclasses.dataclass(frozen=True)
+class Column:
+    """A table column.
+
+    If the table is too wide, the column with the highest `rank` is dropped first. Rank 0 is never dropped. A column
+    with `wraps` takes the remaining width, and its text continues on the next line."""
+
+    title: str
+    rank: int = 0
+    right: bool = False
+    wraps: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class Cell:
+    text: str
+    style: str = ""
+
+
+def console(file: TextIO | None = None, *, wide: bool = False) -> Console:
+    """Return a Rich console that writes to `file` (default: stdout).
+
+    Markup and highlighting are off. Control characters are escaped, so text from a host cannot control the
+    terminal. The width is unlimited with `wide`. For a pipe or file it is unlimited unless $COLUMNS is set."""
+    from rich.console import Console, ConsoleOptions
+    from rich.segment import Segment
+
+    class SafeConsole(Console):
+        def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterator[Segment]:
+            for text, style, control in super().render(renderable, options):
+                yield Segment(text if control else "\n".join(map(printable, text.split("\n"))), style, control)
+
+    file = file or sys.stdout
+    width = None if not wide and (file.isatty() or "COLUMNS" in os.environ) else _UNLIMITED
+    return SafeConsole(file=file, width=width, highlight=False, markup=False, emoji=False)
+
+
+def emit(value: object, output: Output, *, compact: bool = False) -> None:
+    """Write `value` as JSON or YAML."""
+    import msgspec
+
+    from raftctl.cluster.codec import to_json
+
+    plain = with_old_fields(value)
+    if output is Output.JSON:
+        data = to_json(plain)
+        sys.stdout.write((data if compact else msgspec.json.format(data, indent=2)).decode() + "\n")
+    else:
+        import yaml
+
+        sys.stdout.write("---\n" if compact else "")
+        yaml.safe_dump(plain, sys.stdout, sort_keys=False, allow_unicode=True, width=120)
+    sys.stdout.flush()
+
+
+def table(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], width: int) -> RenderableType:
+    """Draw a table without lines, with the columns that fit into `width`."""
+    from rich.table import Table
+    from rich.text import Text
+
+    widths = [_width(column, [row[at].text for row in rows]) for at, column in enumerate(columns)]
+    kept = _fitting(columns, widths, width)
+    drawn = Table(box=None, pad_edge=False, padding=(0, _GAP, 0, 0), header_style="bold")
+    fits = sum(widths[at] for at in kept) - _GAP <= width
+    for at in kept:
+        column = columns[at]
+        side: JustifyMethod = "right" if column.right else "left"
+        drawn.add_column(column.title, justify=side, overflow="fold", no_wrap=fits and not column.wraps)
+    for row in rows:
+        drawn.add_row(*(Text(printable(row[at].text), style=row[at].style) for at in kept))
+    return drawn
+
+
+def _width(column: Column, texts: Sequence[str]) -> int:
+    longest = max([len(column.title), *map(len, texts)])
+    return _GAP + (min(longest, _WRAPPED_MIN) if column.wraps else longest)
+
+
+def _fitting(columns: Sequence[Column], widths: Sequence[int], width: int) -> list[int]:
+    kept = list(range(len(columns)))
+    while sum(widths[at] for at in kept) - _GAP > width:
+        droppable = [at for at in kept if columns[at].rank]
+        if not droppable:
+            break
+        kept.remove(max(droppable, key=lambda at: columns[at].rank))
+    return kept
+
+
+def line(text: str, style: str = "", *, label: str = "", file: TextIO | None = None, wraps: bool = True) -> None:
+    """Print one line on stdout or `file`. A raftctl command in it gets the user's -i and -c.
+
+    `label` is printed before the text. If there is a label, `style` applies only to the label. With `wraps`, a terminal
+    gets word wrap, unless the line has a command: a line break would be pasted with it."""
+    from rich.text import Text
+
+    file, text = file or sys.stdout, with_selection(text)
+    shown = Text.assemble((label, style), text) if label else Text(text, style)
+    console(file).print(shown, soft_wrap=not (wraps and file.isatty()) or has_command(text))
+
+
+def result(lines: Sequence[str], value: object, output: Output) -> None:
+    """Print the result of a command: `lines` for people, `value` as JSON or YAML."""
+    if output is not Output.TABLE:
+        emit(value, output)
+        return
+    for text in lines:
+        line(text)
+
+
+def watch(draw: Callable[[int], RenderableType], pause: Callable[[], None], *, wide: bool) -> None:
+    """Redraw in place until Ctrl-C. `pause` waits between two drawings."""
+    from rich.live import Live
+
+    screen = console(wide=wide)
+    with Live(draw(screen.width), console=screen, auto_refresh=False) as live:
+        while True:
+            pause()
+            live.update(draw(screen.width), refresh=True)
+
+
+def fail(error: RaftctlError) -> None:
+    """Print an error on stderr: what failed, each cause, what state things are in, then what to do."""
+
+    def say(label: str, style: str, text: str) -> None:
+        line(_one_line(text), style, label=label, file=sys.stderr, wraps=False)
+
+    reason = f" ({error.reason})" if isinstance(error, RefusedError) else ""
+    say("error: ", "red", f"{error.what}{reason}")
+    for cause in error.causes:
+        say("cause: ", "yellow", cause)
+    for note in getattr(error, "__notes__", ()):
+        say("", "", note)
+    if hint := with_paths(error.hint) or "; ".join(locations(str(error))):
+        say("hint: ", "cyan", hint)
+
+
+def say_where(text: str) -> None:
+    """Print on stderr where the docs and playbooks are that `text` names. Users may have no source tree."""
+    for location in locations(text):
+        line(location, "cyan", label="note: ", file=sys.stderr)
+
+
+def _one_line(text: str) -> str:
+    """Join the lines of `text`. Blanks inside a line stay: they may be part of a path in a command."""
+    return printable(" ".join(filter(None, map(str.strip, re.split(r"[^\S ]", text)))))

@@ -1,0 +1,224 @@
+"""Draw the status as text: one cluster in full, or one line for each cluster."""
+
+from __future__ import annotations
+
+import datetime as dt
+from collections.abc import Sequence
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+from rich.tree import Tree
+
+from raftctl.cli.views.advised import has_command, with_selection, wrapped
+from raftctl.cli.views.render import Cell, Column, table
+from raftctl.client import wording
+from raftctl.client.wording import count
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import Engine
+from raftctl.status.advice import advice
+from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Health, MemberRow, MySQLRow
+
+_COLUMNS = (
+    Column("MEMBER"),
+    Column("ADDRESS", rank=4),
+    Column("ROLE", rank=6),
+    Column("STATE"),
+    Column("RAFT", rank=5),
+    Column("TERM", rank=9, right=True),
+    Column("LAG", rank=1, right=True),
+    Column("GTID GAP", rank=3, right=True),
+)
+_SEMI_SYNC = (Column("SEMI-SYNC", rank=2), Column("LEASE", rank=7, right=True))
+_GROUP = (Column("GROUP", rank=2), Column("TO CERTIFY", rank=7, right=True), Column("TO APPLY", rank=7, right=True))
+_VIA = Column("VIA", rank=8)
+_WIDE = (Column("VERSION"), Column("ZONE"), Column("PRIORITY", right=True))
+_WIDE_GROUP = (Column("VIEW"), Column("CONFLICTS", right=True))
+_CLUSTERS = (
+    Column("CLUSTER"),
+    Column("HEALTH"),
+    Column("PRIMARY", rank=1),
+    Column("QUORUM", rank=2),
+    Column("CAN LOSE", rank=3, right=True),
+    Column("PROBLEM", wraps=True),
+)
+
+_STATE_STYLE: dict[str, str] = {
+    MySQLState.PRIMARY: "bold green",
+    MySQLState.REPLICA: "green",
+    MySQLState.JOINING: "yellow",
+    MySQLState.REBUILDING: "yellow",
+    MySQLState.FENCED: "red",
+    MySQLState.UNRESPONSIVE: "red",
+    MySQLState.DOWN: "red",
+    wording.UNREACHABLE: "red",
+    wording.NOT_ASKED: "dim",
+}
+_HEALTH_STYLE = {Health.OK: "bold green", Health.DEGRADED: "bold yellow", Health.CRITICAL: "bold red"}
+_ABSENT = Cell("-", "dim")
+
+
+def draw(
+    found: Sequence[ClusterStatus], width: int, *, tree: bool = False, wide: bool = False, live: bool = False
+) -> RenderableType:
+    """Draw one cluster in full, or one line per cluster, within `width` characters.
+
+    `tree` replaces the member table with a replication tree. `wide` adds columns to the member table.
+    A command may be longer than `width`, except with `live`: such a display would cut off its end."""
+    if len(found) == 1:
+        return _in_full(found[0], width, tree=tree, wide=wide, live=live)
+    time = Text(f"{_now()}; `raftctl status -c NAME` shows one cluster in full", "dim")
+    return Group(table(_CLUSTERS, [_line(status) for status in found], width), Text(""), time)
+
+
+def _line(status: ClusterStatus) -> list[Cell]:
+    return [
+        Cell(status.cluster),
+        Cell(status.health.value, _HEALTH_STYLE[status.health]),
+        Cell(status.primary or ("unknown" if status.unasked else "none")),
+        Cell(wording.quorum_text(status)),
+        Cell(str(status.failures_tolerated)),
+        Cell(wording.first_problem(status)),
+    ]
+
+
+def _now() -> str:
+    return f"as of {dt.datetime.now().astimezone():%H:%M:%S %Z}"
+
+
+def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live: bool) -> RenderableType:
+    def prose(text: str, style: str = "", lead: str = "") -> Text:
+        if not lead and not has_command(text):
+            return Text(text, style)
+        lines = wrapped(with_selection(text), width - len(lead))
+        return Text(lead + f"\n{' ' * len(lead)}".join(lines), style, overflow="fold" if live else "ignore")
+
+    summary = Text.assemble(
+        f"{status.cluster}: ", (status.health.value, _HEALTH_STYLE[status.health]), f"; {summary_text(status)}"
+    )
+    issues: list[RenderableType] = []
+    for issue in status.issues:
+        style = "red" if issue.code.critical else "yellow"
+        issues.append(prose(f"{issue.member or status.cluster}: {issue.text} ({issue.code})", style))
+        if what := advice(issue, status):
+            issues.append(prose(what, lead="  -> "))
+    members = _tree(status) if tree else _table(status, width, wide=wide)
+    saved = [Text(text, "dim") for text in wording.kept_data(status)]
+    outsiders = [
+        Text(f"{one.member}: {one} reads its binary log, and is not a member", "dim")
+        for one in status.outsiders
+        if not any(str(one) in issue.text for issue in status.issues)
+    ]
+    notices = [Text(text) for text in wording.notices(status)]
+    unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))
+    pending = [prose(text, "yellow") for text in unfinished]
+    below = [*issues, *notices, *outsiders, *pending, *saved]
+    where = status.durability.acknowledge_from if status.durability.required_acks else None
+    note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")
+    return Group(summary, note, Text(""), members, *([Text(""), *below] if below else []))
+
+
+def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
+    in_group = status.engine == Engine.GROUP
+    columns = (*_COLUMNS, *(_GROUP if in_group else _SEMI_SYNC), _VIA)
+    if wide:
+        columns += (*_WIDE, *(_WIDE_GROUP if in_group else ()))
+    return table(columns, [_cells(row, status, in_group=in_group) for row in status.members], width)
+
+
+def _tree(status: ClusterStatus) -> RenderableType:
+    """Draw each member below the one that it replicates from."""
+    trees = {row.name: Tree(_leaf(row, status), guide_style="dim") for row in status.members}
+    sources = {row.name: row.mysql.replicating_from for row in status.members if row.mysql}
+    roots = []
+    for name, branch in trees.items():
+        if (source := sources.get(name)) in trees and sources.get(source) != name and source != name:
+            trees[source].children.append(branch)
+        else:
+            roots.append(branch)
+    return Group(*roots) if roots else Text("no members")
+
+
+def _leaf(row: MemberRow, status: ClusterStatus) -> Text:
+    state, lag = _state(row, status), row.mysql.lag_seconds if row.mysql else None
+    what = (row.role, "") if row.mysql is None and row.via else (state.text, state.style)
+    behind = "" if lag is None else f", {lag:.1f} s behind"
+    return Text.assemble((row.name, "bold"), f"  {wording.member_address(row)}  ", what, behind)
+
+
+def summary_text(status: ClusterStatus) -> str:
+    """Return one line: quorum, primary, tolerated failures and transactions at risk."""
+    if status.unasked:
+        return "quorum and primary unknown"
+    risk = status.at_risk
+    parts = [
+        f"quorum {wording.quorum_text(status)}",
+        f"primary {status.primary or 'none'}",
+        *([f"VIP {status.vip.address} on {status.vip.holder or 'no known host'}"] if status.vip else []),
+        *([f"{status.group_mode} mode"] if status.group_mode == MULTI_PRIMARY else []),
+        f"can take {count(status.failures_tolerated, 'failure')}",
+        "transactions at risk: unknown"
+        if risk.transactions is None
+        else f"{count(risk.transactions, 'transaction')} at risk",
+    ]
+    if risk.waiting_commits:
+        parts.append(f"{count(risk.waiting_commits, 'commit')} waiting")
+    parts += [f"{row.name} drained" for row in status.members if row.drained_until]
+    if status.pause is not None:
+        parts.append("automatic failover paused")
+    elif status.failover_automatic is False:
+        parts.append("automatic failover off")
+    return ", ".join(parts)
+
+
+def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cell]:
+    mysql = row.mysql
+    group = mysql.group if mysql else None
+    own = [_semi_sync(mysql, status) if mysql else _ABSENT, _seconds(row.lease_seconds)]
+    if in_group:
+        own = [
+            Cell(f"{group.state} {group.reachable}/{group.members}") if group else _ABSENT,
+            _number(group.certifier_queue if group else None),
+            _number(group.applier_queue if group else None),
+        ]
+    return [
+        Cell(row.name),
+        Cell(wording.member_address(row)),
+        Cell(row.role),
+        _state(row, status),
+        Cell(row.raft.state or "-", "bold" if row.raft.state == "leader" else ""),
+        _number(row.raft.term),
+        _seconds(mysql.lag_seconds if mysql else None),
+        _number(mysql.gtid_gap if mysql else None),
+        *own,
+        Cell(row.via) if row.via else _ABSENT,
+        Cell((row.mysql and row.mysql.version) or "-"),
+        Cell(row.zone or "-"),
+        Cell(str(row.priority)),
+        Cell(group.view) if group else _ABSENT,
+        _number(group.conflicts if group else None),
+    ]
+
+
+def _state(row: MemberRow, status: ClusterStatus) -> Cell:
+    state = wording.member_state(row, status)
+    return _ABSENT if state is None else Cell(state, _STATE_STYLE.get(state, ""))
+
+
+def _semi_sync(mysql: MySQLRow, status: ClusterStatus) -> Cell:
+    """Return the table cell that shows the member's semi-sync status."""
+    if mysql.semi_sync is None:
+        return _ABSENT
+    if not mysql.semi_sync:
+        return Cell("off")
+    if mysql.acknowledging_replicas is None:
+        return Cell("acks")
+    required = status.durability.required_acks  # unknown if no controller answered
+    return Cell(f"{mysql.acknowledging_replicas}{'' if required is None else f' (needs {required})'}")
+
+
+def _number(value: int | None) -> Cell:
+    return _ABSENT if value is None else Cell(str(value))
+
+
+def _seconds(value: float | None) -> Cell:
+    return _ABSENT if value is None else Cell(f"{value:.1f}s")

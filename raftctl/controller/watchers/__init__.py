@@ -1,0 +1,1 @@
+"""What a controller watches in the background, beside its reconciler."""

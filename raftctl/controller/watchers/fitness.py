@@ -1,0 +1,362 @@
+"""Check the table of requirements while the cluster runs, and decide whether this member is fit.
+
+What can drop rows and can be set online comes with every probe, so no promotion slips between two checks. The rest is
+read every few seconds, on this module's own thread and connection."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, NamedTuple
+
+import msgspec
+
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import PathFailure
+from raftctl.cluster.fitness import Fitness, Shared, Violated
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
+from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.process.tasks import wait_for
+from raftctl.durable_file import write_durably
+from raftctl.errors import MySQLError
+from raftctl.formats import from_stored, to_stored
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.mysql.group.plugin import never_wait
+from raftctl.mysql.observe import running_facts
+from raftctl.mysql.observe.server_facts import (
+    ReplicationChannel,
+    ServerFacts,
+    UserTables,
+    bare_facts,
+    binlog_filters,
+    filter_texts,
+)
+from raftctl.mysql.profile import profile_for
+from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, skipped_between
+from raftctl.mysql.requirements.row import Others, Server
+from raftctl.mysql.requirements.running import COMPARED, UNFIT, judge_running
+from raftctl.planner.local.memory import ProbeResult
+
+logger = logging.getLogger(__name__)
+replace = msgspec.structs.replace
+
+FILE: Final = "fitness.json"
+CHECK_SECONDS: Final = 5.0
+NAMES_MAX: Final = 5  # tables in one message
+_CALL_SECONDS: Final = 2.0
+_HANGING_SECONDS: Final = 60.0
+
+
+class _Reading(NamedTuple):
+    facts: ServerFacts
+    filters: frozenset[str]  # those that no probe reads
+    is_whole: bool  # the filters of the binary log are known
+    clone: str
+    other_engines: dict[str, bool]  # {table: whether it has rows}
+    read_only_schemas: int = 0
+
+
+class FitnessWatch:
+    """Keeps `fitness`, this member's verdict on its mysqld."""
+
+    def __init__(self, context: MysqldContext, *, on_change: Callable[[], None]) -> None:
+        self.fitness = Fitness()
+        self.failure: PathFailure | None = None  # why applications could not write here after a promotion
+        self._schemas_equal_at = context.clock()
+        self._context = context
+        self._on_change = on_change
+        self._file = context.directory / FILE
+        self._record = self._saved = self._load()
+        self._tracker = FilterTracker()
+        self._probe = ProbeResult(0)  # the last one that succeeded
+        self._reading: _Reading | None = None
+        self._clone_session: int | None = None  # the probes' session in which the record was last compared with a CLONE
+        self._violations: tuple[Violated, ...] = ()
+        self._due = asyncio.Event()
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="fitness")
+        self._conn: Connection | None = None
+        self._binlog_filters: tuple[tuple[str, str], ...] | None = None  # they change only at a restart
+        self._ask_again_at = 0.0
+        self._other_engines = running_facts.OtherEngines()
+
+    def _load(self) -> DataRecord:
+        try:
+            return from_stored(self._file.read_bytes(), DataRecord, name=str(self._file))
+        except (FileNotFoundError, msgspec.DecodeError):
+            return DataRecord()
+
+    @property
+    def is_rebuildable(self) -> bool:
+        """Whether a CLONE would make this member fit, and destroy nothing that only it has."""
+        record, seen, reading = self._record, self._probe.observation, self._reading
+        if seen is None or reading is None or record.wrote_filtered or seen.by_hand.channels:
+            return False
+        if self._clone_session != self._probe.session:  # mysqld may have restarted with a copy that needs no rebuild
+            return False
+        is_removed = bool(record.uncommon(record.applied_under)) and not record.uncommon(self._filters())
+        return is_removed and not any(reading.other_engines.values())
+
+    # --- with every probe ------------------------------------------------------------------------------
+
+    def observed(self, probe: ProbeResult, state: ClusterState, *, confirmed: bool) -> Fitness:
+        """Return the verdict after `probe`. Does no I/O."""
+        seen, before = probe.observation, self._probe
+        if seen is None:
+            return self.fitness
+        self._probe = probe
+        is_primary = confirmed and state.primary == self._context.me and seen.writable
+        self._record = self._tracker.note(self._record, seen, is_primary=is_primary)
+        self._note_peers(state)
+        self._note_channels(seen)
+        earlier = before.observation if before.session == probe.session else None
+        if earlier is not None and state.phase is Phase.STEADY:
+            self._note_applier(earlier, seen, state)
+        if earlier is not None and (skipped := skipped_between(earlier, seen)):
+            self._record = replace(self._record, skipped=str(skipped))
+        if earlier is None or earlier.by_hand != seen.by_hand or self._record != self._saved:
+            self._due.set()
+        self._judge(state)
+        return self.fitness
+
+    def _shared_by(self, member: str) -> Shared | None:
+        report = self._context.reports().get(member)
+        return report.fitness.shared if report is not None else None
+
+    def _note_peers(self, state: ClusterState) -> None:
+        if state.phase is Phase.UNINITIALIZED:
+            return
+        # A new member without the common filter must not make all replicas unfit before it can acknowledge.
+        others = [name for name in state.data_members if name not in (self._context.me, *state.joining)]
+        known = self._record.peers
+        peers = {
+            name: filters
+            for name in others
+            for shared in [self._shared_by(name)]
+            if (filters := known.get(name) if shared is None or shared.filters is None else shared.filters) is not None
+        }
+        if peers != known:
+            self._record = replace(self._record, peers=peers)
+        if len(peers) == len(others):
+            self._record = self._record.excusing_common()
+
+    def _note_channels(self, seen: MySQLObservation) -> None:
+        running = tuple(channel.name for channel in seen.by_hand.channels if channel.runs)
+        if running == self._record.running_channels:
+            return
+        for name in sorted(set(self._record.running_channels) - set(running)):
+            why = (
+                f"the replication channel {name!r} no longer runs. raftctl does not start it after a restart of "
+                "mysqld, and does not move it to a new primary. If it is needed, start it on the primary"
+            )
+            self._context.history.add(Event.CHANNEL_STOPPED, why)
+        self._record = replace(self._record, running_channels=running)
+
+    def _note_applier(self, earlier: MySQLObservation, seen: MySQLObservation, state: ClusterState) -> None:
+        """Tell the history if somebody else has stopped the applier. raftctl stops it only after the receiver."""
+        was, now = earlier.channel, seen.channel
+        if was is None or now is None or was.receiver is not ReceiverState.ON or seen.offline_mode:
+            return
+        me = self._context.me
+        if was.applier_running and not now.applier_running and not now.applier_error_code and me not in state.drains:
+            is_held = state.paused is not None
+            then = "it stays stopped until `raftctl resume`" if is_held else "raftctl starts it again"
+            how = "" if is_held else f". To keep it stopped, first run `raftctl member drain {me}`"
+            self._context.history.add(Event.APPLIER_STOPPED, f"somebody has stopped the applier: {then}{how}")
+
+    def _filters(self) -> frozenset[str]:
+        return self._tracker.in_force | (self._reading.filters if self._reading else frozenset())
+
+    def _judge(self, state: ClusterState) -> None:
+        me, before = self._context.me, self.fitness
+        is_semi_sync = state.engine is Engine.SEMI_SYNC
+        is_primary = me == (state.primary or state.previous_primary)
+        may_be_unfit = is_semi_sync and me in state.data_members and not is_primary
+        violations = (*self._filter_violations(state), *self._violations)
+        grave = [one for one in violations if one.name in {*UNFIT, "own-filters"}]
+        disabling = grave if may_be_unfit else []
+        unlogged = [one for one in self._record.uncommon(self._filters()) if one.startswith("binlog")]
+        self.fitness = Fitness(
+            unfit="; ".join(one.text for one in disabling),
+            missing_rows=self._missing_rows() if me in state.data_members else "",
+            unprotected=_unprotected(unlogged) if is_primary else "",
+            violations=tuple(one for one in violations if one not in disabling),
+            shared=self._share(),
+            unfit_as_data="; ".join(one.text for one in grave) if is_semi_sync and me not in state.data_members else "",
+        )
+        if self.fitness.unfit and not before.unfit:
+            self._context.history.add(Event.UNFIT, self.fitness.unfit)
+        elif before.unfit and not self.fitness.unfit and may_be_unfit:
+            self._context.history.add(Event.FIT_AGAIN, "")
+
+    def _missing_rows(self) -> str:
+        record, rebuild = self._record, f"`raftctl member rebuild {self._context.me}`"
+        if record.emptied:
+            return f"{_emptied(record.emptied)}. Run ALTER TABLE ... ENGINE=InnoDB on the primary, then {rebuild}"
+        if record.skipped:
+            return f"lacks the rows of {record.skipped}, which somebody has added to gtid_purged. Run {rebuild}"
+        if removed := record.uncommon(record.applied_under_common):
+            return f"lacks the rows that {', '.join(removed)} dropped while all data members had it. Run {rebuild}"
+        return ""
+
+    def _filter_violations(self, state: ClusterState) -> Iterator[Violated]:
+        me, filters = self._context.me, self._filters()
+        own, earlier = self._record.uncommon(filters), self._record.uncommon(self._record.applied_under)
+        rebuild = f"run `raftctl member rebuild {me}`"
+        if own:
+            fix = "remove it, also from the option file" + (f", then {rebuild}" if earlier else "")
+            text = f"it has {', '.join(own)}, so it can have all GTIDs but not all rows. To fix it: {fix}"
+            yield Violated("own-filters", text)
+        elif earlier:
+            text = f"it has applied transactions with {', '.join(earlier)}, so it may lack rows. To fix it: {rebuild}"
+            yield Violated("own-filters", text)
+        if (common := sorted(filters - set(own))) and len(state.data_members) > 1:
+            text = (
+                f"all data members have {', '.join(common)}: what that drops is not protected. It is only on the "
+                "primary, and a failover or switchover loses it"
+            )
+            yield Violated("common-filters", text)
+
+    def _share(self) -> Shared | None:
+        reading, seen = self._reading, self._probe.observation
+        if reading is None or seen is None:
+            return None
+        return Shared(
+            version=reading.facts.version,
+            filters=tuple(sorted({*seen.by_hand.filters, *reading.filters})) if reading.is_whole else None,
+            variables={name: reading.facts.variables.get(name, "") for name in COMPARED},
+            uncopied_tables=tuple(table for table, has_rows in reading.other_engines.items() if has_rows)[:NAMES_MAX],
+            read_only_schemas=reading.read_only_schemas,
+        )
+
+    # --- every few seconds -----------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            await wait_for(self._due, CHECK_SECONDS)
+            self._due.clear()
+            await self._save()
+            session = self._probe.session
+            try:
+                reading = await loop.run_in_executor(self._thread, self._read)
+            except (MySQLError, OSError) as error:
+                logger.debug("cannot check the requirements: %s", error)
+                continue
+            state, before = self._context.log.state, self.fitness
+            self._reading = reading
+            self._note_clone(reading, state)
+            self._note_schemas(reading, state)
+            if reading.clone in ("", self._record.clone):
+                self._clone_session = session
+            if reading.facts.variables["offline_mode"] == "OFF":  # a rebuild changes settings for its own needs
+                self._violations = self._evaluate(reading, state)
+            self._judge(state)
+            if self.fitness != before:
+                self._on_change()
+
+    async def _save(self) -> None:
+        if (record := self._record) == self._saved:
+            return
+        try:
+            await asyncio.to_thread(write_durably, self._file, to_stored(record))
+            self._saved = record
+        except OSError as error:
+            logger.warning("cannot write %s: %s", self._file, error)
+            await asyncio.sleep(CHECK_SECONDS)
+
+    def _read(self) -> _Reading:
+        if self._conn is None or self._conn.has_hung_up():
+            endpoint = dataclasses.replace(self._context.endpoint, program=WATCHER)
+            self._conn = connect(endpoint, connect_timeout=_CALL_SECONDS, timeout=_CALL_SECONDS)
+            never_wait(self._conn)
+            self._binlog_filters, self._ask_again_at = None, 0.0
+        conn, now = self._conn, self._context.clock()
+        facts = running_facts.read_settings(conn)
+        if self._binlog_filters is None and now >= self._ask_again_at:
+            self._binlog_filters = binlog_filters(conn, facts.variables)
+            if self._binlog_filters is None:  # commits wait, and each attempt leaves a session hanging
+                self._ask_again_at = now + _HANGING_SECONDS
+        filters = filter_texts(self._binlog_filters or ())
+        if self._binlog_filters is None and self._reading is not None:
+            filters = {one for one in self._reading.filters if one.startswith("binlog")}
+        if facts.version.startswith("8.0."):
+            filters |= running_facts.ignored_server_ids(conn)
+        clone = ""
+        if "clone_valid_donor_list" in facts.variables:
+            clone = running_facts.completed_clone(conn)
+        tables: dict[str, bool] = {}
+        with contextlib.suppress(PermissionError):
+            tables = self._other_engines.tables(facts.variables["datadir"])
+        closed = running_facts.read_only_schemas(conn)
+        return _Reading(facts, frozenset(filters), self._binlog_filters is not None, clone, tables, closed)
+
+    def _note_schemas(self, reading: _Reading, state: ClusterState) -> None:
+        """The primary reads its own at another moment, so only a difference that lasts counts."""
+        theirs, now = self._shared_by(state.primary), self._context.clock()
+        is_candidate = state.primary != self._context.me and self._context.me in state.data_members
+        most = theirs.read_only_schemas if theirs and is_candidate else None
+        if most is None or reading.read_only_schemas <= most:
+            self._schemas_equal_at, self.failure = now, None
+        elif now - self._schemas_equal_at > 2.5 * CHECK_SECONDS:
+            why = "a schema is READ ONLY there, but not on the primary; see information_schema.SCHEMATA_EXTENSIONS"
+            self.failure = PathFailure(0, why, lasts=True)
+
+    def _note_clone(self, reading: _Reading, state: ClusterState) -> None:
+        """Start a new record if a CLONE has replaced the data. A new server UUID proves nothing (rule R9)."""
+        record = self._record
+        if reading.clone == record.clone or (not reading.clone and record.clone is not None):
+            return
+        emptied: list[str] = []
+        if reading.clone and state.primary != self._context.me:
+            if state.primary not in self._context.reports():
+                return  # wait until the primary has said what a CLONE leaves out
+            donor = self._shared_by(state.primary)
+            lacking = donor.uncopied_tables if donor else ()
+            emptied = [table for table in lacking if record.clone is not None or not reading.other_engines.get(table)]
+        if record.clone is not None:
+            self._tracker.forget()
+        self._record = record.cloned(reading.clone, emptied)
+        if emptied:
+            self._context.history.add(Event.TABLES_EMPTIED, _emptied(self._record.emptied))
+
+    def _evaluate(self, reading: _Reading, state: ClusterState) -> tuple[Violated, ...]:
+        me, seen = self._context.me, self._probe.observation
+        if me not in state.members or seen is None:
+            return ()
+
+        def server(name: str, facts: ServerFacts) -> Server:
+            # The primary is the model from which the others must not differ.
+            is_model = name == (state.primary or state.previous_primary)
+            variables = facts.variables | {"read_only": "OFF" if is_model else "ON"}
+            facts = replace(facts, variables=variables, gtid_executed=seen.gtid_executed)
+            role: MemberRole = state.members[name].role
+            profile = profile_for(state.engine)
+            return Server(name=name, facts=facts, profile=profile, address="", port=0, role=role, is_set_up=True)
+
+        channels = (
+            ReplicationChannel(one.name, host, int(port), runs=one.runs)
+            for one in seen.by_hand.channels
+            for host, _, port in [one.source.rpartition(":")]
+        )
+        tables = UserTables(0, not_innodb=tuple(reading.other_engines)[:NAMES_MAX])
+        others = [
+            server(name, bare_facts(shared.version, shared.variables))
+            for name in state.members
+            if name != me and (shared := self._shared_by(name))
+        ]
+        own = server(me, replace(reading.facts, channels=tuple(channels), tables=tables))
+        return judge_running(own, Others(others, are_all=False))
+
+
+def _emptied(tables: tuple[str, ...]) -> str:
+    return f"lacks the rows of {', '.join(tables)}, because CLONE copies only InnoDB's rows"
+
+
+def _unprotected(filters: list[str]) -> str:
+    return f"{', '.join(filters)} keeps writes out of the binary log, so a failover loses them" if filters else ""

@@ -1,0 +1,177 @@
+"""Keep what only this member may have before it is erased, and delete such copies in time (rule R15)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import os
+import shlex
+import time
+from pathlib import Path
+from typing import Final
+
+from raftctl.cluster.events import Event
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.kept import Kept
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.controller import kept_files
+from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Covered, Request
+from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.mysqld_unit import pre_start_protocol
+from raftctl.controller.process.tasks import wait_for
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.mysql.observe.files import ServerFiles, innodb_paths
+from raftctl.mysql.replication import relay_log
+
+logger = logging.getLogger(__name__)
+
+KEEP_SECONDS: Final = 7 * 24 * 3600  # for a copy that is only a precaution
+CHECK_SECONDS: Final = 2.0
+EMPTY_CHECK_SECONDS: Final = 30.0
+_LIST_SECONDS: Final = 60.0  # MySQL may have very many tablespaces
+
+
+class Keeper:
+    """`kept` lists what is on this host now. The methods without `async` block, except `observed`."""
+
+    def __init__(self, context: MysqldContext) -> None:
+        self._context = context
+        self._directory = context.directory
+        self._due = asyncio.Event()
+        self._session = 0
+        self._is_uncovered = False  # the file COVERED is known to be gone
+        self.kept: tuple[Kept, ...] = ()
+        self.note = ""  # what the pre-start check does now
+
+    # --- before a CLONE --------------------------------------------------------------------------------
+
+    def observed(self, seen: MySQLObservation | None, session: int) -> None:
+        """Notice when somebody could write to mysqld: a write with `sql_log_bin = 0` leaves no other trace."""
+        if seen is None:
+            return
+        if session != self._session:
+            self._session, self._is_uncovered, self.note = session, False, ""
+            self._due.set()
+        if not (self._is_uncovered or seen.super_read_only or seen.offline_mode):
+            with contextlib.suppress(OSError):
+                (self._directory / COVERED).unlink(missing_ok=True)
+                self._is_uncovered = True
+
+    def covered(self) -> GTIDSet | None:
+        """Return the transactions in the last copy. None if somebody could write since that copy or a CLONE."""
+        covered = kept_files.load(self._directory / COVERED, Covered)
+        return None if covered is None else GTIDSet.parse(covered.gtids)
+
+    def cloned(self) -> None:
+        """Record that the data are a fresh copy of another member's."""
+        self._is_uncovered = False
+        with contextlib.suppress(OSError):  # then the next CLONE keeps them without need
+            kept_files.store(self._directory / COVERED, Covered())
+
+    def request(self, gtids: GTIDSet, why: str, *, is_precaution: bool, is_missed: bool) -> None:
+        """Ask the pre-start check to copy the data directory at mysqld's next start. Raises OSError, MySQLError."""
+        if earlier := kept_files.load(self._directory / REQUEST, Request):
+            self.withdraw()
+            raise OSError(earlier.error or "mysqld has started without raftctl's pre-start check")
+        files = pre_start_protocol.remembered(self._directory)
+        if files is None:
+            raise FileNotFoundError(f"the location of mysqld's files is not recorded in {self._directory}")
+        inside, outside = self._paths(files, with_logs=not is_precaution)
+        size = kept_files.size_of([*(Path(files.datadir, name) for name in inside), *outside])
+        place = kept_files.choose_place(self._directory, Path(files.datadir), size)
+        if place is None:
+            raise OSError(f"neither {self._directory} nor {files.datadir} has room for {size >> 20} MiB and a reserve")
+        until = int(time.time()) + KEEP_SECONDS if is_precaution else 0
+        copy = Copy(str(place / _name("data")), size, why, until, is_missed)
+        secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
+        kept_files.store(self._directory / REQUEST, Request(copy, inside, tuple(map(str, outside)), secured))
+        self.note = f"copies its data directory ({size >> 20} MiB) to {copy.path} before the rebuild"
+
+    def withdraw(self) -> None:
+        self.note = ""
+        (self._directory / REQUEST).unlink(missing_ok=True)
+
+    def _paths(self, files: ServerFiles, *, with_logs: bool) -> tuple[tuple[str, ...], list[Path]]:
+        """Return the names in the data directory, and the paths outside it, that a copy needs."""
+        endpoint = dataclasses.replace(self._context.endpoint, program=WATCHER)
+        with connect(endpoint, timeout=_LIST_SECONDS) as conn:
+            innodb, relay_logs = innodb_paths(conn), relay_log.locate(conn).files()
+        index = Path(files.binlog_index)
+        logs = [*relay_logs, *(p for p in index.parent.iterdir() if p.stem == index.stem and p.suffix[1:].isdigit())]
+        datadir = Path(files.datadir)
+        # mysqld does not start with an index whose binary logs are missing.
+        left_out = set() if with_logs else {log.name for log in (*logs, index) if log.parent == datadir}
+        wanted = {Path(os.path.normpath(path)) for path in (*innodb, *(logs if with_logs else ()))}
+        inside = tuple(name for name in kept_files.names_in(files) if name not in left_out)
+        return inside, sorted(path for path in wanted if not path.is_relative_to(datadir))
+
+    def clone_needs_room(self) -> None:
+        """Delete the copies that are only a precaution."""
+        for copy in kept_files.recorded(self._directory):
+            if copy.until:
+                self._remove(copy, "the rebuild needs the room")
+
+    # --- before the relay log is discarded -------------------------------------------------------------
+
+    def keep_relay_log(self, conn: Connection, why: str, *, is_missed: bool) -> None:
+        """Raises OSError, MySQLError."""
+        logs = relay_log.locate(conn)
+        files = logs.files()
+        size = kept_files.size_of(files)
+        if kept_files.spare_bytes(self._directory, size) < size:
+            raise OSError(f"{self._directory} has no room for {size >> 20} MiB of relay log and a reserve")
+        copy = Copy(str(self._directory / kept_files.DIRECTORY / _name("relay-log")), size, why, is_missed=is_missed)
+        kept_files.copy_logs(files, Path(copy.path), owner=logs.owner)
+        kept_files.record(self._directory, copy)
+
+    # --- afterwards ------------------------------------------------------------------------------------
+
+    def poke(self) -> None:
+        self._due.set()
+
+    async def run(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._due.set()
+        while True:
+            await wait_for(self._due, CHECK_SECONDS if self.kept else EMPTY_CHECK_SECONDS)
+            self._due.clear()
+            try:
+                self.kept = await asyncio.to_thread(self._review)
+            except OSError as error:
+                logger.warning("cannot look after the kept data: %s", error)
+
+    def _review(self) -> tuple[Kept, ...]:
+        kept = []
+        for copy in kept_files.recorded(self._directory):
+            path = Path(copy.path)
+            if not path.exists():
+                kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
+            elif copy.until and time.time() >= copy.until:
+                self._remove(copy, "its time is over")
+            elif copy.until and kept_files.is_crowded(path, copy.bytes):
+                self._remove(copy, "the disk is getting full")
+            else:
+                until = utc(1000 * copy.until) if copy.until else None
+                kept.append(Kept(copy.path, copy.bytes, copy.why, _removal(path), until, copy.is_missed))
+        saved = self._directory / pre_start_protocol.SAVED
+        if size := kept_files.size_of([saved]):
+            kept.append(Kept(str(saved), size, "transactions that raftctl has removed", _removal(saved)))
+        return tuple(kept)
+
+    def _remove(self, copy: Copy, why: str) -> None:
+        kept_files.remove(Path(copy.path))
+        kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
+        self._loop.call_soon_threadsafe(self._context.history.add, Event.KEPT_DATA_REMOVED, f"{copy.path}: {why}")
+
+
+def _name(what: str) -> str:
+    now = time.time()
+    return f"{time.strftime('%Y%m%d-%H%M%S', time.gmtime(now))}.{int(now % 1 * 1000):03d}-{what}"
+
+
+def _removal(path: Path) -> str:
+    return f"rm -r {shlex.quote(str(path))}"

@@ -1,0 +1,152 @@
+"""Test whether this mysqld takes writes, and notice when those on the primary do not finish (rules R17, R18).
+
+Every data member tests once in each round of rehearsals. A primary also does while statements wait."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+from collections.abc import Callable
+from typing import Final
+
+from raftctl.cluster.facts import STALLED_SECONDS, PathFailure
+from raftctl.cluster.fitness import Violated
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import Engine
+from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.process.tasks import in_own_thread, rest
+from raftctl.errors import MySQLError
+from raftctl.mysql.binlog.reader import BinlogError
+from raftctl.mysql.binlog.unacknowledged import last_file
+from raftctl.mysql.connection.client import Connection, connect_aside
+from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.mysql.group.plugin import never_wait
+from raftctl.mysql.observe import progress
+from raftctl.mysql.observe.files import ServerFiles
+from raftctl.planner.local.progress import Sessions, StallJudge, WriteTest
+
+LOOK_SECONDS: Final = 1.0
+IDLE_LOOK_SECONDS: Final = 2.0
+_CALL_SECONDS: Final = 2.0
+_TEST_SECONDS: Final = 3600.0  # a test that hangs is the finding, and a second one would only add a session
+_UNTESTED: Final = Violated(
+    "write-test",
+    "raftctl's account lacks CREATE TEMPORARY TABLES, so raftctl cannot notice a stall of InnoDB. "
+    "To fix it: run `raftctl bootstrap` with the DBA's account",
+)
+
+
+class ProgressWatch:
+    """`judge`: the findings about a primary. `failure`: why this mysqld would take no write as the primary."""
+
+    def __init__(
+        self,
+        context: MysqldContext,
+        *,
+        seen: Callable[[], MySQLObservation | None],
+        files: Callable[[], ServerFiles | None],
+        on_change: Callable[[], None],
+    ) -> None:
+        self.judge = StallJudge()
+        self.failure: PathFailure | None = None
+        self.notices: tuple[Violated, ...] = ()
+        self._context = context
+        self._endpoint = dataclasses.replace(context.endpoint, program=WATCHER)
+        self._seen = seen
+        self._files = files
+        self._on_change = on_change
+        self._connections: dict[str, Connection] = {}
+        self._test = WriteTest()
+        self._testing: asyncio.Task[None] | None = None
+        self._failing_since: float | None = None
+
+    def test_write(self) -> asyncio.Task[None]:
+        """Begin a test, unless one runs. Return the one that runs."""
+        if self._testing is None or self._testing.done():
+            self._testing = asyncio.create_task(self._run_test())
+        return self._testing
+
+    async def _run_test(self) -> None:
+        began = self._context.clock()
+        self._test = self._test._replace(hangs_since=began)
+        self._failing_since = self._failing_since or began
+        self._test = WriteTest(refusal=await in_own_thread(self._write))
+        if not self._test.refusal:
+            self._failing_since = None
+
+    async def run(self) -> None:
+        executed, is_quiet = None, False
+        while True:
+            await rest(IDLE_LOOK_SECONDS if is_quiet else LOOK_SECONDS)
+            before, seen, sessions = self._findings(), self._seen(), None
+            is_watched = seen is not None and self._should_move(seen)
+            if seen is None or not is_watched or seen.gtid_executed != executed:
+                self.judge, executed = StallJudge(), seen.gtid_executed if seen else None
+            else:
+                with contextlib.suppress(MySQLError):  # the probe and `failure` still report what is wrong
+                    sessions = await self._look(seen)
+            self.failure = self._failure() if seen is not None and not seen.offline_mode else None
+            if self._test.refusal:
+                self.test_write()
+            is_quiet = self._failing_since is None and (not is_watched or sessions == Sessions())
+            if self._findings() != before:
+                self._on_change()
+
+    def _findings(self) -> object:
+        return self.judge.stall, self.judge.commit_is_slow, self.failure
+
+    def _failure(self) -> PathFailure | None:
+        if self._failing_since is None or self._context.clock() - self._failing_since < STALLED_SECONDS:
+            return None
+        why = f"fails: {self._test.refusal}" if self._test.refusal else "hangs in InnoDB; is the redo log full?"
+        return PathFailure(0, f"a test write {why}", lasts=True)
+
+    def _should_move(self, seen: MySQLObservation) -> bool:
+        """A group that misses a member waits for its expulsion. A new primary should move while it applies."""
+        is_chosen = self._context.log.state.primary == self._context.me
+        if (group := seen.group) is None:
+            return is_chosen and (seen.writable or bool(seen.gtid_owned))
+        is_elected = group.is_primary and (is_chosen or not group.has_several_primaries)
+        return is_elected and group.reachable == len(group.members)
+
+    async def _look(self, seen: MySQLObservation) -> Sessions:
+        sessions, logged = await asyncio.to_thread(self._read)
+        if sessions.slow or not seen.writable or self._test.hangs_since:
+            await asyncio.wait([self.test_write()], timeout=LOOK_SECONDS / 4)
+        awaits_acks = bool(seen.semi_sync.wait_sessions)
+        self.judge.note(sessions, self._test, self._context.clock(), logged_bytes=logged, awaits_acks=awaits_acks)
+        return sessions
+
+    def _read(self) -> tuple[Sessions, int]:
+        conn, logged = self._open("look", _CALL_SECONDS), 0
+        sessions = Sessions(**progress.count_sessions(conn))
+        if sessions.committing and (files := self._files()):
+            with contextlib.suppress(OSError, BinlogError):
+                logged = last_file(files).lstat().st_size
+        return sessions._replace(holders=progress.lock_holders(conn) if sessions.locked else ""), logged
+
+    def _write(self) -> str:
+        """Return the error with which mysqld refuses the write. The rehearsal reports a login that fails."""
+        try:
+            conn = self._open("test", _TEST_SECONDS)
+        except MySQLError:
+            return ""
+        try:
+            progress.write_to_innodb(conn, in_group=self._context.log.state.engine is Engine.GROUP)
+        except MySQLError as error:
+            self.notices = (_UNTESTED,) if isinstance(error, AccessDenied) else ()
+            is_refused = conn.is_open and not self.notices
+            conn.close()  # only a new session gets a privilege that is granted later
+            return str(error) if is_refused else ""
+        self.notices = ()
+        return ""
+
+    def _open(self, purpose: str, timeout: float) -> Connection:
+        conn = self._connections.get(purpose)
+        if conn is None or conn.has_hung_up():
+            conn = connect_aside(self._endpoint, connect_timeout=_CALL_SECONDS, timeout=timeout)
+            never_wait(conn)
+            self._connections[purpose] = conn
+        return conn

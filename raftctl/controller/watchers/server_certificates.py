@@ -1,0 +1,197 @@
+"""Share the certificates of all mysqlds through the cluster's log.
+
+Each controller reports the certificate of its own mysqld. It also writes a CA file for each other member. Replication
+and CLONE use these files to verify the source. The files are in mysqld's data directory, because AppArmor and SELinux
+let mysqld read there. mysqld reads them at each attempt to connect, so a new certificate needs no restart."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Awaitable, Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+from raftctl import untrusted_files
+from raftctl.client.api import split_address
+from raftctl.cluster.authorities import usable_authorities
+from raftctl.cluster.names import shortened
+from raftctl.cluster.state import ClusterState, ServerCertificate
+from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.process.tasks import wait_for
+from raftctl.errors import MySQLError
+from raftctl.member_files.config import load, load_secrets
+from raftctl.mysql.accounts import replication_user
+from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate
+from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.observe.files import ServerFiles, server_files
+from raftctl.mysql.users import ADMIN_USER
+from raftctl.planner.group.settings import AUTHORITIES
+
+logger = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 15.0  # a DBA may load another certificate into mysqld at any time
+PROMOTED_SECONDS: Final = 0.5
+_CALL_SECONDS: Final = 2.0
+_LOGIN_SECONDS: Final = 20.0  # mysqld may wait for DNS
+
+
+class AuthorityFiles:
+    """Writes the CA files that this mysqld needs to verify the other mysqlds. Thread-safe.
+
+    The callback `own` returns the paths of this mysqld's files, or None if they are unknown."""
+
+    def __init__(
+        self, own: Callable[[], ServerFiles | None], certificates: Callable[[], Mapping[str, ServerCertificate]]
+    ) -> None:
+        self._own = own
+        self._certificates = certificates
+        self._kept: dict[Path, tuple[bytes, tuple[int, int]]] = {}
+        self._writing = threading.Lock()
+
+    def name_for(self, member: str) -> str | None:
+        """Return the name of the CA file for `member`, None if its certificate is unknown."""
+        server = self._certificates().get(member)
+        if server is None:
+            return None
+        return authority_name(member) if server.authority else ""
+
+    def file_for(self, member: str) -> str:
+        """Write the CA file that verifies the mysqld of `member`, and return the file's name.
+
+        Return "" if the member has reported a certificate without a CA. Raises MySQLError if the member has reported no
+        certificate yet, or if the file cannot be written."""
+        server = self._certificates().get(member)
+        if server is None:
+            raise MySQLError(f"the certificate of {member}'s mysqld is not known yet")
+        if not server.authority:
+            return ""
+        files = self._own()
+        if files is None:
+            raise MySQLError("mysqld's data directory is not known yet")
+        try:
+            self._keep(files, authority_name(member), authority_file(server))
+        except OSError as error:
+            raise MySQLError(f"cannot write the certificate of {member}: {error}") from None
+        return authority_name(member)
+
+    def file_for_all(self) -> str:
+        """Write one CA file for the mysqlds of all members. Return its name. Raises MySQLError."""
+        files = self._own()
+        if files is None:
+            raise MySQLError("mysqld's data directory is not known yet")
+        try:
+            self._keep_for_all(files)
+        except OSError as error:
+            raise MySQLError(f"cannot write the members' certificates: {error}") from None
+        return AUTHORITIES
+
+    def keep_all(self) -> None:
+        """Write all missing or changed files. Raises OSError."""
+        files = self._own()
+        for member, server in self._certificates().items():
+            if files is not None and server.authority:
+                self._keep(files, authority_name(member), authority_file(server))
+        if files is not None and _identity(Path(files.datadir, AUTHORITIES)) != (0, 0):  # only a MySQL group needs it
+            self._keep_for_all(files)
+
+    def _keep_for_all(self, files: ServerFiles) -> None:
+        authorities = usable_authorities(self._certificates().values())
+        joined = b"".join(authority_file(ServerCertificate(b"", authority)) for authority in authorities)
+        self._keep(files, AUTHORITIES, joined)
+
+    def _keep(self, files: ServerFiles, name: str, data: bytes) -> None:
+        path = Path(files.datadir, name)
+        with self._writing:
+            if self._kept.get(path) != (data, _identity(path)):
+                found = untrusted_files.put(path.parent, name, data, owner=files.owner)
+                self._kept[path] = data, (found.st_ino, found.st_ctime_ns)
+
+
+def trust(config_path: Path, member: str, certificate: ServerCertificate) -> str:
+    """Write the CA file that verifies the mysqld of `member`, and return the file's name.
+
+    This is for a CLONE from `member` before the cluster exists. Raises RaftctlError."""
+    config = load(config_path)
+    assert config.mysql is not None
+    password = load_secrets(config.secrets_file).password(ADMIN_USER)
+    endpoint = Endpoint(
+        user=ADMIN_USER, password=password, unix_socket=config.mysql.socket, unit=config.services.mysqld_unit
+    )
+    with connect(endpoint, timeout=_CALL_SECONDS) as conn:
+        files = server_files(conn, timeout=_CALL_SECONDS)
+    return AuthorityFiles(lambda: files, lambda: {member: certificate}).file_for(member)
+
+
+def try_login(config_path: Path, member: str, certificate: ServerCertificate) -> None:
+    """Log in to the mysqld of `member` with this host's replication account. Raises RaftctlError."""
+    config = load(config_path)
+    host, port = split_address(config.peers[member].mysql or "")
+    user = replication_user(config.node)
+    password = load_secrets(config.secrets_file).password(user, config.member.uid)
+    endpoint = Endpoint(user=user, password=password, host=host, port=port, tls=expect(certificate))
+    connect(endpoint, connect_timeout=_LOGIN_SECONDS).close()  # its first statement fails if init_connect does
+
+
+class CertificateWatch:
+    """Reports this mysqld's certificate. Writes the CA files that verify the other mysqlds."""
+
+    def __init__(
+        self,
+        context: MysqldContext,
+        files: AuthorityFiles,
+        *,
+        show: Callable[[ServerCertificate], Awaitable[object]],
+    ) -> None:
+        self._context = context
+        self._files = files
+        self._show = show
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="certificate")
+        self._wake = asyncio.Event()
+        context.log.listen(self._state_changed)
+
+    def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
+        if after.primary == self._context.me != before.primary:
+            # Check the certificate soon, as the replicas will verify it. But do not delay the first write.
+            asyncio.get_running_loop().call_later(PROMOTED_SECONDS, self._wake.set)
+        if (before.certificates, before.members.keys()) != (after.certificates, after.members.keys()):
+            self._wake.set()
+
+    async def run(self) -> None:
+        while True:
+            self._wake.clear()
+            if self._context.me in self._context.log.state.members:
+                try:
+                    await self._check()
+                except OSError as error:
+                    logger.info("cannot check the certificates: %s", error)
+            await wait_for(self._wake, CHECK_SECONDS)
+
+    async def _check(self) -> None:
+        loop = asyncio.get_running_loop()
+        known = self._context.log.state.certificates.get(self._context.me)
+        try:
+            shown = await loop.run_in_executor(self._thread, self._read, known)
+            if shown != known:
+                await self._show(shown)
+        except MySQLError as error:  # continue: the other members' CA files are needed even if mysqld does not answer
+            logger.info("cannot read mysqld's certificate: %s", error)
+        await loop.run_in_executor(self._thread, self._files.keep_all)
+
+    def _read(self, known: ServerCertificate | None) -> ServerCertificate:
+        return read_certificate(self._context.endpoint, known, timeout=_CALL_SECONDS)
+
+
+def authority_name(member: str) -> str:
+    return f"raftctl-{shortened(member, 64)}.pem"
+
+
+def _identity(path: Path) -> tuple[int, int]:
+    """Return a value that changes with every change to the file."""
+    try:
+        found = path.lstat()
+    except FileNotFoundError:
+        return 0, 0
+    return found.st_ino, found.st_ctime_ns

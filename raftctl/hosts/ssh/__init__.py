@@ -1,0 +1,1 @@
+"""Reach a host through SSH, as OpenSSH would."""

@@ -1,0 +1,242 @@
+"""A host behind SSH.
+
+Commands run in an SSH session, as root through sudo. Files are copied through the standard input and output of such
+commands. The host needs a POSIX shell, GNU coreutils, python3 (for `dial_unix`), and sudo without a password unless the
+login is root. SFTP is not used, because sudo does not apply to it."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import select
+import shlex
+import socket
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Final
+
+import paramiko
+
+from raftctl import socket_owner
+from raftctl.errors import HostError
+from raftctl.hosts.base import CommandResult, python_command
+from raftctl.hosts.services import remaining
+from raftctl.hosts.ssh.bridge import as_socket
+from raftctl.hosts.ssh.connection import SSHConnection, SSHConnections
+from raftctl.inventory.model import PYTHON, SSHAccess
+
+FILE_SECONDS: Final = 30.0
+TRANSFER_SECONDS_PER_MEGABYTE: Final = 5.0
+_GRACE_SECONDS: Final = 2.0  # extra time for the network, on top of the command's own deadline
+_ABSENT: Final = 44
+_SUDO_FAILED: Final = 1
+_KILLED: Final = (137, -1)  # 137 from a shell, -1 if sshd reports a signal
+
+# Runs a command, then reads the rest of its input. So sshd closes the channel only after our last data and EOF. If it
+# closed first, paramiko's reply could overtake them, and sshd would end the whole connection.
+_TO_END_OF_INPUT: Final = '"$@"; status=$?; cat > /dev/null; exit $status'
+_READ: Final = f'test -e "$1" || exit {_ABSENT}; exec cat -- "$1"'
+# Atomic and durable, as Host.write_file requires.
+_WRITE: Final = """set -eu
+new=$(mktemp -- "$(dirname -- "$1")/.raftctl.XXXXXXXX")
+trap 'rm -f -- "$new"' EXIT
+cat > "$new"
+test "$(wc -c < "$new")" = "$3"
+chmod -- "$2" "$new"
+sync -- "$new"
+mv -T -- "$new" "$1"
+trap - EXIT
+sync -- "$(dirname -- "$1")"
+"""
+_MAKE_DIR: Final = """set -eu
+test -d "$1" && exit 0
+umask 022
+mkdir -p -- "$(dirname -- "$1")"
+mkdir -m "$2" -- "$1"
+"""
+# Copies between standard input/output and a unix socket. Runs as root, so that MySQL's auth_socket sees root.
+# It runs after the source of `socket_owner`.
+_RELAY: Final = """import os, socket, sys, threading
+s = socket.socket(socket.AF_UNIX)
+try:
+    s.connect(sys.argv[1])
+    require_mysqld(s, sys.argv[1], sys.argv[2])
+except OSError as error:
+    sys.exit(error.strerror)
+os.write(1, b"+")
+def back():
+    for data in iter(lambda: s.recv(65536), b""):
+        while data:
+            data = data[os.write(1, data):]
+    os._exit(0)
+threading.Thread(target=back, daemon=True).start()
+for data in iter(lambda: os.read(0, 65536), b""):
+    s.sendall(data)
+"""
+
+
+@functools.cache
+def shared_connections() -> SSHConnections:
+    """The SSH connections of this process, one per host."""
+    return SSHConnections()
+
+
+class SSHHost:
+    """A host behind SSH. raftctl.hosts.base.Host describes the methods."""
+
+    def __init__(self, name: str, access: SSHAccess, connections: SSHConnections, *, python: str = PYTHON) -> None:
+        self.name = name
+        self.python = python
+        self._access = access
+        self._connections = connections
+
+    # --- commands --------------------------------------------------------------------------------------
+
+    def run(self, argv: Sequence[str], *, data: bytes = b"", timeout: float, check: bool = True) -> CommandResult:
+        program = argv[0]
+        # `timeout` kills the command and its children even if the connection is gone
+        guarded = ["timeout", "--signal=KILL", f"{timeout:.3f}", *argv]
+        began = time.monotonic()
+        result = self._exec(guarded, data=data, deadline=began + timeout + _GRACE_SECONDS, what=program)
+        if result.status in _KILLED and time.monotonic() - began >= timeout:
+            raise HostError(f"{self.name}: {program} did not finish within {timeout:g} s")
+        if check and result.status != 0:
+            causes = filter(None, [result.last_error])
+            raise HostError(f"{self.name}: {program} failed with status {result.status}", causes=causes)
+        return result
+
+    def _exec(self, argv: Sequence[str], *, data: bytes, deadline: float, what: str) -> CommandResult:
+        with self._translated(f"cannot run {what}"):
+            connection, channel = self._open_session(deadline, what)
+            try:
+                channel.settimeout(remaining(deadline))
+                channel.exec_command(shlex.join(["sh", "-c", _TO_END_OF_INPUT, "sh", *self._prefix(connection), *argv]))
+                threading.Thread(target=_send, args=(channel, data), daemon=True, name="ssh-stdin").start()
+                result = _collect(channel, deadline)
+            finally:
+                channel.close()
+                connection.sessions.release()
+        if result is None:
+            raise HostError(f"{self.name}: {what} did not answer in time")
+        self._check_sudo(result)
+        return result
+
+    def _open_session(self, deadline: float, what: str) -> tuple[SSHConnection, paramiko.Channel]:
+        """Open a session. If the shared connection has ended, reconnect and retry once.
+
+        The retry is safe because no command was sent yet. The caller releases the connection's `sessions` semaphore.
+        Raises SSHException, OSError, EOFError and HostError."""
+        for may_try_again in (True, False):
+            connection = self._connection()
+            if not connection.sessions.acquire(timeout=remaining(deadline)):
+                break
+            try:
+                return connection, connection.transport.open_session(timeout=remaining(deadline))
+            except (paramiko.SSHException, OSError, EOFError):
+                connection.sessions.release()
+                if connection.transport.is_active() or not may_try_again:
+                    raise
+        raise HostError(f"{self.name}: cannot run {what}: all SSH sessions to this host are busy")
+
+    def _prefix(self, connection: SSHConnection) -> list[str]:
+        """Return `sudo`, except for a login as root or with `ansible_become: false`."""
+        needed = self._access.become and connection.user != "root"
+        return ["sudo", "-n", "--"] if needed else []
+
+    def _check_sudo(self, result: CommandResult) -> None:
+        line = result.last_error
+        if result.status == _SUDO_FAILED and line.startswith("sudo: "):
+            raise HostError(
+                f"{self.name}: {line}",
+                hint="raftctl needs sudo without a password (NOPASSWD: ALL), or a login as root",
+            )
+
+    # --- files -----------------------------------------------------------------------------------------
+
+    def read_file(self, path: str) -> bytes | None:
+        result = self._shell(_READ, path, what=f"cannot read {path}", accept=(0, _ABSENT))
+        return None if result.status == _ABSENT else result.stdout
+
+    def write_file(self, path: str, data: bytes, *, mode: int) -> None:
+        self._shell(_WRITE, path, f"{mode:o}", str(len(data)), data=data, what=f"cannot write {path}")
+
+    def make_dir(self, path: str, *, mode: int) -> None:
+        self._shell(_MAKE_DIR, path, f"{mode:o}", what=f"cannot create {path}")
+
+    def _shell(
+        self, script: str, *args: str, what: str, data: bytes = b"", accept: Sequence[int] = (0,)
+    ) -> CommandResult:
+        timeout = FILE_SECONDS + TRANSFER_SECONDS_PER_MEGABYTE * len(data) / 1e6
+        result = self.run(["sh", "-c", script, "sh", *args], data=data, timeout=timeout, check=False)
+        if result.status not in accept:
+            raise HostError(f"{self.name}: {what}", causes=[result.last_error or f"exit status {result.status}"])
+        return result
+
+    # --- sockets ---------------------------------------------------------------------------------------
+
+    def dial_tcp(self, host: str, port: int, *, timeout: float) -> socket.socket:
+        with self._translated(f"this host cannot connect to {host}:{port}"):
+            return as_socket(self._connection().forward(host, port, timeout=timeout))
+
+    def dial_unix(self, path: str, *, timeout: float, unit: str = "") -> socket.socket:
+        """Connect through a small Python program, which runs in its own SSH session."""
+        deadline = time.monotonic() + timeout
+        connection = self._connection()
+        relay = python_command(self.python, inspect.getsource(socket_owner) + _RELAY, path, unit)
+        command = shlex.join([*self._prefix(connection), *relay])
+        with self._translated(f"cannot reach {path}"):
+            channel = connection.transport.open_session(timeout=remaining(deadline))
+            channel.settimeout(remaining(deadline))
+            channel.exec_command(command)
+            if channel.recv(1) != b"+":
+                reason = CommandResult(-1, b"", channel.makefile_stderr("rb").read(4096)).last_error
+                channel.close()
+                raise HostError(f"{self.name}: cannot reach {path}", causes=[reason])
+            channel.settimeout(None)
+            return as_socket(channel)
+
+    # --- pieces ----------------------------------------------------------------------------------------
+
+    def _connection(self) -> SSHConnection:
+        try:
+            return self._connections.get(self._access)
+        except HostError as error:
+            if str(error).startswith(f"{self.name}: "):
+                raise
+            raise HostError(f"{self.name}: {error.what}", causes=error.causes, hint=error.hint) from None
+
+    @contextmanager
+    def _translated(self, what: str) -> Iterator[None]:
+        try:
+            yield
+        except (paramiko.SSHException, OSError, EOFError) as error:
+            reason = "no answer in time" if isinstance(error, TimeoutError) else str(error) or "the connection ended"
+            raise HostError(f"{self.name}: {what}", causes=[reason]) from None
+
+
+def _send(channel: paramiko.Channel, data: bytes) -> None:
+    """Send the command's input. Ignore errors: the exit status says what failed."""
+    with suppress(OSError, EOFError):
+        channel.sendall(data)
+        channel.shutdown_write()
+
+
+def _collect(channel: paramiko.Channel, deadline: float) -> CommandResult | None:
+    """Return the result of the command, None if it still runs at `deadline`."""
+    stdout, stderr = bytearray(), bytearray()
+    while True:
+        ended = channel.eof_received or channel.closed  # check before reading, or the last output could be lost
+        while channel.recv_ready():
+            stdout += channel.recv(1 << 20)
+        while channel.recv_stderr_ready():
+            stderr += channel.recv_stderr(1 << 20)
+        if ended:
+            break
+        if time.monotonic() >= deadline:
+            return None
+        select.select([channel], [], [], min(remaining(deadline), 1.0))
+    if not channel.status_event.wait(remaining(deadline)):
+        return None
+    return CommandResult(channel.exit_status, bytes(stdout), bytes(stderr))

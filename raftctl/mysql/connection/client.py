@@ -1,0 +1,363 @@
+"""Connections to MySQL, with a deadline on every call. Only this module uses PyMySQL.
+
+Calls raise the errors of `errors.py`. After ConnectionLost or StatementTimeout, the connection is closed
+permanently. If it stayed open, a late answer could be mistaken for the answer to the next statement."""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+import ssl
+import struct
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from raftctl.cluster.address import join_address
+from raftctl.errors import HostError, MySQLError
+from raftctl.mysql.connection import session_settings
+from raftctl.mysql.connection.driver import pymysql
+from raftctl.mysql.connection.errors import (
+    KIND_BY_CODE,
+    UNKNOWN_SYSTEM_VARIABLE,
+    AccessDenied,
+    ConnectFailed,
+    ConnectionLost,
+    ConnectTimeout,
+    NotVerified,
+    ServerGone,
+    StatementTimeout,
+    TooManyConnections,
+    UnknownServer,
+)
+from raftctl.mysql.connection.masking import masked
+from raftctl.secret import Secret
+from raftctl.socket_owner import ForeignSocket, require_mysqld
+
+Row = dict[str, Any]
+Password = Secret | Callable[[], Secret]
+Argument = str | int | float | Secret | None
+
+_POLL_SECONDS = 0.002
+_SERVER_LOST = 2013  # CR_SERVER_LOST
+_CREDENTIALS = struct.Struct("3i")  # ucred: process, user, group
+
+
+@dataclass(frozen=True, kw_only=True)
+class Endpoint:
+    """Address and account for a MySQL connection.
+
+    `unix_socket` has priority over `host` and `port`.
+    `unit`: mysqld's systemd unit. It tells mysqld from another user's program at a socket in /tmp.
+    `password`: the password, or a function that returns it at each login.
+    `tls`: required for TCP. It can check the server's certificate before the password is sent.
+    `dial`: a function that opens `unix_socket` on another host, with a timeout in seconds. May raise HostError.
+    `admin_port`: returns the admin port on which mysqld listens now, or 0. Used when `max_connections` is reached.
+    `listens`: returns whether mysqld listens on its TCP port. Used when nothing listens at `unix_socket`.
+    `program`: the client name that mysqld shows for the session, for example `sessions.WATCHER`."""
+
+    user: str
+    password: Password
+    host: str = ""
+    port: int = 3306
+    unix_socket: str = ""
+    unit: str = ""
+    tls: ssl.SSLContext | None = None
+    dial: Callable[[float], socket.socket] | None = None
+    admin_port: Callable[[], int] | None = None
+    listens: Callable[[], bool] = lambda: False
+    program: str = ""
+
+    def __str__(self) -> str:
+        return self.unix_socket or join_address(self.host, self.port)
+
+
+class _Session(pymysql.connections.Connection):
+    """A PyMySQL connection with a deadline per call, not only a timeout per read."""
+
+    deadline = float("inf")
+    check_listener: Callable[[socket.socket], None] | None = None
+
+    def _get_server_information(self) -> None:
+        """PyMySQL calls this after it has connected, and before it logs in."""
+        if self.check_listener is not None:
+            self.check_listener(self._sock)  # type: ignore[attr-defined]
+        super()._get_server_information()  # type: ignore[misc]
+
+    def allow(self, timeout: float) -> None:
+        self.deadline = time.monotonic() + timeout
+        self._read_timeout = self._write_timeout = timeout
+
+    def set_up(self) -> None:
+        try:
+            self.query(session_settings.COMPLETE)
+        except pymysql.MySQLError as error:
+            if error.args[:1] != (UNKNOWN_SYSTEM_VARIABLE,):
+                raise
+            self.query(session_settings.BASIC)
+
+    def _read_packet(self, *args: Any) -> Any:
+        if time.monotonic() > self.deadline:
+            raise pymysql.err.OperationalError(_SERVER_LOST, "timed out") from TimeoutError()
+        return super()._read_packet(*args)  # type: ignore[no-untyped-call]
+
+
+class Connection:
+    """A session in autocommit mode, with `session_settings`. Use it in one thread at a time.
+
+    `timeout`: the default deadline of a call, in seconds. `thread_id`: the server's id of this session, for KILL."""
+
+    def __init__(self, session: Any, endpoint: Endpoint, timeout: float) -> None:
+        self._session = session
+        self.endpoint = endpoint
+        self.timeout = timeout
+        self.thread_id: int = session.thread_id()
+        self.listener = (0, 0, 0)  # for a session at the administrative port: who listens at the unix socket
+
+    def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
+        """Run a statement and return the number of affected rows.
+
+        `%s` stands for an escaped argument. Raises the errors of `errors.py`. They never show a Secret."""
+        with self._call(args, timeout), self._session.cursor() as cursor:
+            return int(cursor.execute(sql, _plain(args)))
+
+    def query(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> list[Row]:
+        """Run a statement and return each row as a dict. See `execute` for arguments and errors."""
+        with self._call(args, timeout), self._session.cursor(pymysql.cursors.DictCursor) as cursor:
+            cursor.execute(sql, _plain(args))
+            return list(cursor.fetchall())
+
+    def scalar(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> Any:
+        """Return the first value of the first row, or None. Arguments and errors: see `execute`."""
+        with self._call(args, timeout), self._session.cursor() as cursor:
+            cursor.execute(sql, _plain(args))
+            row = cursor.fetchone()
+            return row[0] if row else None
+
+    def command(self, code: int, payload: bytes, *, packets: int) -> None:
+        """Send a command of MySQL's protocol, and read the first `packets` of the answer. Errors: see `execute`."""
+        with self._call((), None):
+            self._session._execute_command(code, payload)
+            for _ in range(packets):
+                self._session._read_packet()
+
+    def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
+        """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""
+        deadline = time.monotonic() + timeout
+        while not condition():
+            if time.monotonic() >= deadline:
+                raise NotVerified(f"{self.endpoint}: waited {timeout:g} s for {what}")
+            time.sleep(_POLL_SECONDS)
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self._session.open)
+
+    def fileno(self) -> int:
+        """Return the socket's descriptor for an event loop, -1 if it is closed."""
+        return int(self._session._sock.fileno()) if self.is_open else -1
+
+    def has_hung_up(self) -> bool:
+        """Whether the server has closed the connection. Call it only between statements."""
+        if not self.is_open:
+            return True
+        poll = select.poll()
+        poll.register(self.fileno(), select.POLLRDHUP)
+        return bool(poll.poll(0))
+
+    def server_pid(self) -> int | None:
+        """Return the pid of the mysqld behind a unix socket, None if unknown."""
+        return self._credentials()[0] or None
+
+    def server_user(self) -> int | None:
+        """Return the uid of the mysqld behind a unix socket, None for TCP."""
+        pid, user, _ = self._credentials()
+        return user if pid else None
+
+    def _credentials(self) -> tuple[int, int, int]:
+        """Return the pid, uid and gid of the server (SO_PEERCRED), or zeros if unknown."""
+        if not self.is_open:
+            return 0, 0, 0
+        if self._session._sock.family != socket.AF_UNIX:
+            return self.listener
+        found = self._session._sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        pid, user, group = _CREDENTIALS.unpack(found)
+        return pid, user, group
+
+    def server_certificates(self) -> tuple[bytes, ...]:
+        """Return the server's certificate and then its issuers, in DER. Needs TLS."""
+        shown = self._session._sock._sslobj.get_unverified_chain()  # public from Python 3.13 on
+        return tuple(ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in shown)
+
+    def close(self) -> None:
+        """Close the socket without telling the server. Never blocks."""
+        self._session._force_close()
+
+    def __enter__(self) -> Connection:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<Connection {self.endpoint.user} at {self.endpoint}>"
+
+    @contextlib.contextmanager
+    def _call(self, args: Sequence[Argument], timeout: float | None) -> Iterator[None]:
+        if self.is_open:
+            self._session.allow(self.timeout if timeout is None else timeout)
+        try:
+            yield
+        except pymysql.MySQLError as error:
+            translated = _translate(error, str(self.endpoint), args)
+            if isinstance(translated, ConnectionLost | StatementTimeout):
+                self.close()
+            raise translated from None  # PyMySQL's error may quote the statement and so a secret
+        except BaseException:
+            self.close()  # interrupted before the whole answer was read
+            raise
+
+
+def connect(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: float = 5.0) -> Connection:
+    """Open a session. Raises ConnectFailed or AccessDenied.
+
+    `timeout` is the default deadline of its calls, in seconds."""
+    try:
+        return _connect(endpoint, connect_timeout=connect_timeout, timeout=timeout)
+    except TooManyConnections:
+        port = endpoint.admin_port() if endpoint.admin_port is not None else 0
+        if not port:
+            raise
+    return _connect(at_admin_port(endpoint, port), connect_timeout=connect_timeout, timeout=timeout)
+
+
+def at_admin_port(endpoint: Endpoint, port: int) -> Endpoint:
+    return replace(endpoint, unix_socket="", host="127.0.0.1", port=port, admin_port=None, tls=unverified_tls())
+
+
+def connect_aside(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: float = 5.0) -> Connection:
+    """Like `connect`, but prefer the administrative port: there, no session queues behind clients in a thread pool."""
+    port = endpoint.admin_port() if endpoint.admin_port is not None else 0
+    if port and (listener := _listener(endpoint)):
+        try:
+            conn = _connect(at_admin_port(endpoint, port), connect_timeout=connect_timeout, timeout=timeout)
+        except ConnectTimeout:
+            raise
+        except MySQLError:
+            pass
+        else:
+            conn.listener = listener
+            return conn
+    return connect(endpoint, connect_timeout=connect_timeout, timeout=timeout)
+
+
+def _listener(endpoint: Endpoint) -> tuple[int, int, int] | None:
+    """Return pid, uid and gid of the mysqld at the unix socket, without a login. None if there is none."""
+    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as raw:
+        raw.setblocking(False)
+        raw.connect(endpoint.unix_socket)
+        require_mysqld(raw, endpoint.unix_socket, endpoint.unit)
+        pid, user, group = _CREDENTIALS.unpack(raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+        return pid, user, group
+    return None
+
+
+def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> Connection:
+    assert endpoint.unix_socket or endpoint.tls, f"{endpoint}: TCP needs tls"
+    password = endpoint.password() if callable(endpoint.password) else endpoint.password
+    session: Any = _Session(
+        user=endpoint.user,
+        password=password.reveal().encode(errors="surrogateescape"),  # PyMySQL would encode it as Latin-1
+        host=endpoint.host or "localhost",
+        port=endpoint.port,
+        unix_socket=endpoint.unix_socket or None,
+        ssl=endpoint.tls,
+        ssl_disabled=endpoint.tls is None,
+        connect_timeout=max(connect_timeout, 0.001),
+        program_name=endpoint.program,
+        autocommit=None,
+        charset="utf8mb4",
+        collation=session_settings.COLLATION,
+        defer_connect=True,
+    )
+    session.allow(connect_timeout)
+    if endpoint.unix_socket and endpoint.dial is None:
+        session.check_listener = lambda sock: require_mysqld(sock, endpoint.unix_socket, endpoint.unit)
+    while True:
+        try:
+            session.connect(_dialled(endpoint, session, connect_timeout))
+            session.set_up()
+            return Connection(session, endpoint, timeout)
+        except pymysql.MySQLError as error:
+            session._force_close()
+            cause = getattr(error, "original_exception", None)
+            if isinstance(cause, FileNotFoundError | ConnectionRefusedError) and endpoint.listens():
+                # mysqld still serves clients over TCP. So it must count as silent and be fenced, not count as dead.
+                raise ConnectTimeout(f"{endpoint}: mysqld runs, but this socket file was deleted or replaced") from None
+            # The queue of a busy server's unix socket can be full for a moment. Linux then refuses at once, so retry.
+            if not isinstance(cause, BlockingIOError) or time.monotonic() >= session.deadline:
+                raise _translate_connect(error, str(endpoint)) from None
+        time.sleep(_POLL_SECONDS)
+
+
+def _dialled(endpoint: Endpoint, session: Any, timeout: float) -> socket.socket | None:
+    """Open a socket with `endpoint.dial`. Return None if the endpoint has no `dial`."""
+    if endpoint.dial is None:
+        return None
+    try:
+        connection = endpoint.dial(timeout)
+    except HostError as error:
+        raise ConnectFailed(str(error), hint=error.hint) from None
+    session._secure = True  # a unix socket behind SSH: plain passwords are allowed
+    return connection
+
+
+def unverified_tls() -> ssl.SSLContext:
+    """Return a TLS context that accepts any server. Use it only for local connections."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def _plain(args: Sequence[Argument]) -> tuple[object, ...] | None:
+    """Replace each Secret by its text. Return None if `args` is empty, so PyMySQL leaves `%` alone."""
+    return tuple(arg.reveal() if isinstance(arg, Secret) else arg for arg in args) or None
+
+
+# --- translation of PyMySQL's errors ------------------------------------------------------------------
+
+
+def _translate(error: pymysql.MySQLError, where: str, args: Sequence[Argument]) -> MySQLError:
+    code, text = _code_and_text(error)
+    if isinstance(error.__cause__ or error.__context__, TimeoutError):
+        return StatementTimeout(f"{where}: no answer before the deadline", code=code)
+    text = masked(text, [arg for arg in args if isinstance(arg, Secret)])
+    return KIND_BY_CODE.get(code, MySQLError)(f"{where}: {text} (MySQL error {code})", code=code)
+
+
+def _translate_connect(error: pymysql.MySQLError, where: str) -> MySQLError:
+    code, text = _code_and_text(error)
+    cause = getattr(error, "original_exception", None) or error.__cause__ or error.__context__
+    # BlockingIOError: mysqld does not accept connections, so the queue of its unix socket is full
+    if isinstance(cause, TimeoutError | BlockingIOError):
+        return ConnectTimeout(f"{where}: the connection attempt timed out", code=code)
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        return UnknownServer(f"{where}: {cause.args[-1]}, so no password was sent", code=code)
+    if isinstance(cause, ForeignSocket):
+        return ServerGone(f"{where}: {cause.strerror}, so no password was sent", code=code)
+    if isinstance(cause, ConnectionRefusedError | FileNotFoundError):
+        return ServerGone(f"{where}: no mysqld listens there", code=code)
+    kind = KIND_BY_CODE.get(code, ConnectFailed)
+    if not issubclass(kind, ConnectFailed | AccessDenied):
+        kind = ConnectFailed  # for example an EOF in the handshake
+    return kind(f"{where}: {text} (MySQL error {code})", code=code)
+
+
+def _code_and_text(error: pymysql.MySQLError) -> tuple[int, str]:
+    code, *rest = error.args or (0,)
+    if not isinstance(code, int):
+        return 0, str(error)
+    return code, str(rest[0]) if rest and rest[0] else "the connection is closed"

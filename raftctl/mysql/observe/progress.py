@@ -1,0 +1,58 @@
+"""The statements that show whether writes can finish on a server (rule R18; see `planner/local/progress.py`)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftctl.errors import MySQLError
+from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
+from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.users import ADMIN_USER
+
+_FOR_A_LOCK: Final = "('Waiting for global read lock', 'Waiting for commit lock')"
+_TEXT: Final = "CONVERT(LEFT(CAST(INFO AS BINARY), 1000) USING latin1)"  # a statement may contain any bytes
+_A_WRITE: Final = "^([[:space:]]|/[*][^*]*[*]/)*(INSERT|UPDATE|DELETE|REPLACE)"
+# A test that waits at its beginning says nothing about this server: another member of the group must first apply.
+# One that waits in its commit has the command Connect.
+_SESSIONS: Final = f"""
+SELECT COUNT(IF(USER <> %s AND TIME >= 1, 1, NULL)) AS slow,
+       MAX(IF(USER <> %s AND TIME >= 1, STATE, NULL)) AS state,
+       COUNT(IF(USER <> %s AND TIME >= 1 AND STATE = 'waiting for handler commit', 1, NULL)) AS committing,
+       COUNT(IF(USER <> %s AND STATE IN {_FOR_A_LOCK} AND {_TEXT} NOT REGEXP '^ *(FLUSH|SET) ', 1, NULL)) AS locked,
+       COUNT(IF(STATE REGEXP '^Waiting for (table|schema) ' AND {_TEXT} REGEXP '{_A_WRITE}', 1, NULL))
+         AS blocked,
+       COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}', 1, NULL)) AS tests,
+       COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}' AND STATE NOT LIKE '%% lock'
+                AND STATE NOT LIKE '%%hook on transaction begin%%', 1, NULL)) AS hanging_tests
+FROM performance_schema.processlist
+WHERE (COMMAND IN ('Query', 'Execute', 'Killed') OR INFO = '{EMPTY_TRANSACTION}') AND USER <> 'system user'
+"""  # noqa: S608 (only constants)
+_LOCK_HOLDERS: Final = """
+SELECT GROUP_CONCAT(PROCESSLIST_ID, ' (', PROCESSLIST_USER, '@', PROCESSLIST_HOST, ')' SEPARATOR ', ')
+FROM performance_schema.threads WHERE THREAD_ID IN (
+  SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'GLOBAL' AND LOCK_TYPE = 'SHARED')
+"""
+
+
+def count_sessions(conn: Connection) -> Row:
+    """Return the fields of `planner.local.progress.Sessions`."""
+    return conn.query(_SESSIONS, (ADMIN_USER,) * _SESSIONS.count("%s"))[0]
+
+
+def lock_holders(conn: Connection) -> str:
+    """Return the ids and accounts of the sessions that hold or want the global read lock."""
+    return str(conn.scalar(_LOCK_HOLDERS) or "")
+
+
+def write_to_innodb(conn: Connection, *, in_group: bool) -> None:
+    """Write a row that waits for InnoDB as a client's does, for example for room in the redo log. Raises MySQLError.
+
+    A temporary table needs no lock and no GTID, and works on a read-only server. After an error, end the session."""
+    # A group checks only the writes that are logged.
+    if in_group and (found := conn.scalar("SELECT @@GLOBAL.binlog_format")) != "ROW":
+        raise MySQLError(f"binlog_format is {found}, and a group accepts only ROW")
+    conn.execute("SET SESSION sql_log_bin = 0, SESSION transaction_read_only = DEFAULT")
+    conn.execute("CREATE TEMPORARY TABLE mysql.raftctl_test (id INT PRIMARY KEY) ENGINE = InnoDB")
+    conn.execute("INSERT INTO mysql.raftctl_test VALUES (1)")
+    conn.execute("DROP TEMPORARY TABLE mysql.raftctl_test")
+    conn.execute("COMMIT")  # a switchover of a group waits for an idle session whose last statement was DDL

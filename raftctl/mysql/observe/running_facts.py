@@ -1,0 +1,128 @@
+"""The facts that a running controller reads for the table of requirements. All of it is cheap, and changes nothing."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.address import join_address
+from raftctl.cluster.fitness import ByHand, OtherChannel
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
+
+IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
+LOSSY: Final = "replica_type_conversions = ALL_LOSSY"
+
+_FILTERS: Final = "SELECT JSON_ARRAYAGG(JSON_ARRAY(FILTER_NAME, FILTER_RULE)) FROM performance_schema"
+_BY_HAND: Final = f"""SELECT JSON_OBJECT(
+  'global', ({_FILTERS}.replication_applier_global_filters),
+  'own', ({_FILTERS}.replication_applier_filters WHERE CHANNEL_NAME = ''),
+  'mode', @@GLOBAL.replica_exec_mode,
+  'skipped', @@GLOBAL.replica_skip_errors,
+  'conversions', @@GLOBAL.replica_type_conversions,
+  'delay', (SELECT DESIRED_DELAY FROM performance_schema.replication_applier_configuration WHERE CHANNEL_NAME = ''),
+  'remaining', (SELECT REMAINING_DELAY FROM performance_schema.replication_applier_status WHERE CHANNEL_NAME = ''),
+  'channels', (SELECT JSON_ARRAYAGG(JSON_ARRAY(CHANNEL_NAME, HOST, PORT, receiver.SERVICE_STATE, applier.SERVICE_STATE))
+    FROM performance_schema.replication_connection_configuration
+    JOIN performance_schema.replication_connection_status AS receiver USING (CHANNEL_NAME)
+    JOIN performance_schema.replication_applier_status AS applier USING (CHANNEL_NAME)
+    WHERE CHANNEL_NAME <> '' AND LEFT(CHANNEL_NAME, 18) <> 'group_replication_'))"""  # noqa: S608 (only constants)
+_SETTINGS: Final = """SELECT JSON_OBJECT(
+  'variables', (SELECT JSON_OBJECTAGG(LOWER(VARIABLE_NAME), IFNULL(VARIABLE_VALUE, ''))
+                FROM performance_schema.global_variables),
+  'redo', (SELECT VARIABLE_VALUE FROM performance_schema.global_status
+           WHERE VARIABLE_NAME = 'Innodb_redo_log_enabled'))"""
+_SYSTEM_DIRECTORIES: Final = frozenset({"mysql", "sys", "performance_schema"})
+_DEFINITION: Final = re.compile(r"(.+)_\d+\.sdi")
+_ROWS_SUFFIXES: Final = {".MYD": 0, ".CSV": 0, ".ARZ": 100}  # with the size of an empty table's file, at most
+
+
+def with_by_hand(conn: Connection, seen: MySQLObservation) -> MySQLObservation:
+    """Add what a DBA has set by hand, in one round trip without locks.
+
+    Call it after `observe`: then no transaction of `seen` was applied under a filter that is set only later."""
+    found = json.loads(conn.scalar(_BY_HAND))
+    filters = filter_texts(split_rules([*(found["global"] or ()), *(found["own"] or ())]))
+    if found["mode"] == "IDEMPOTENT":
+        filters.add(IDEMPOTENT)
+    if found["skipped"] not in (None, "", "OFF"):
+        filters.add(f"replica_skip_errors = {found['skipped']}")
+    if "ALL_LOSSY" in (found["conversions"] or "").split(","):
+        filters.add(LOSSY)
+    channels = (
+        OtherChannel(name, join_address(host, port), runs=set(threads) != {"OFF"})
+        for name, host, port, *threads in sorted(found["channels"] or ())
+    )
+    by_hand, channel = ByHand(tuple(sorted(filters)), found["delay"] or 0, tuple(channels)), seen.channel
+    if channel is not None and by_hand.delay_seconds and found["remaining"] is not None:
+        # While the applier waits for the delay, no other table shows the transaction that is next.
+        lag = max(channel.apply_lag_seconds or 0.0, float(by_hand.delay_seconds - found["remaining"]))
+        channel = msgspec.structs.replace(channel, apply_lag_seconds=lag)
+    return msgspec.structs.replace(seen, by_hand=by_hand, channel=channel)
+
+
+def read_settings(conn: Connection) -> ServerFacts:
+    """Read the global variables, and whether InnoDB has its redo log."""
+    found = json.loads(conn.scalar(_SETTINGS))
+    facts = bare_facts(found["variables"]["version"], found["variables"])
+    return msgspec.structs.replace(facts, has_redo_log=found["redo"] != "OFF")
+
+
+def ignored_server_ids(conn: Connection) -> set[str]:
+    """Return IGNORE_SERVER_IDS as filters. MySQL 8.3 and later refuse it together with GTIDs."""
+    rows = [row for row in conn.query("SHOW REPLICA STATUS") if not row["Channel_Name"]]
+    return {f"IGNORE_SERVER_IDS = {ids}" for row in rows if (ids := row["Replicate_Ignore_Server_Ids"])}
+
+
+def read_only_schemas(conn: Connection) -> int:
+    """Count them. The applier writes there all the same, so only a promotion would show the difference."""
+    return int(conn.scalar("SELECT COUNT(*) FROM information_schema.SCHEMATA_EXTENSIONS WHERE OPTIONS = 'READ ONLY=1'"))
+
+
+def completed_clone(conn: Connection) -> str:
+    """Return when the CLONE began from which this server has its data, "" if there is none."""
+    began = "SELECT CAST(BEGIN_TIME AS CHAR) FROM performance_schema.clone_status WHERE STATE = 'Completed'"
+    return str(conn.scalar(began) or "")
+
+
+class OtherEngines:
+    """Finds the tables that do not use InnoDB. raftctl's account cannot see tables, but each of these has an .sdi file.
+
+    It lists a schema's directory only when that has changed."""
+
+    def __init__(self) -> None:
+        self._listed: dict[str, tuple[int, dict[str, Path | None]]] = {}
+
+    def tables(self, datadir: str) -> dict[str, bool]:
+        """Return {table: whether it has rows on disk}, with the names of the files. Raises OSError."""
+        listed = {}
+        with os.scandir(datadir) as entries:
+            for entry in entries:
+                if entry.name not in _SYSTEM_DIRECTORIES and entry.name[0] not in "#." and entry.is_dir():
+                    stamp, known = entry.stat().st_mtime_ns, self._listed.get(entry.name)
+                    listed[entry.name] = known if known and known[0] == stamp else (stamp, _list(Path(entry.path)))
+        self._listed = listed
+        return {table: _has_rows(file) for _, files in listed.values() for table, file in sorted(files.items())}
+
+
+def _list(schema: Path) -> dict[str, Path | None]:
+    """Return each table's file of rows, None if its engine has no known one."""
+    try:
+        names = [name for name in os.listdir(schema) if not name.endswith(".ibd") and name[0] != "#"]  # noqa: PTH208
+    except PermissionError:  # lost+found
+        return {}
+    with_rows = {name[:-4]: schema / name for name in names if name[-4:] in _ROWS_SUFFIXES}
+    starts = {stem[:16] for stem in with_rows}  # the name of an .sdi file has only the first 16 characters
+    defined = {match[1] for name in names if (match := _DEFINITION.fullmatch(name))}
+    files: dict[str, Path | None] = {**dict.fromkeys(defined - starts - with_rows.keys()), **with_rows}
+    return {f"{schema.name}.{table}".encode(errors="replace").decode(): file for table, file in files.items()}
+
+
+def _has_rows(file: Path | None) -> bool:
+    return file is not None and file.exists() and file.stat().st_size > _ROWS_SUFFIXES[file.suffix]

@@ -1,0 +1,377 @@
+"""Collect the facts about a server that the table of requirements judges. Changes nothing."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+import msgspec
+
+from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.readers import Reader
+from raftctl.cluster.state import ServerCertificate
+from raftctl.errors import MySQLError
+from raftctl.mysql.accounts import ADMIN_PRIVILEGES, OPTIONAL_PRIVILEGES, is_own, policy_privileges
+from raftctl.mysql.connection.certificates import read_certificate
+from raftctl.mysql.connection.client import Connection, Row, connect
+from raftctl.mysql.connection.errors import AccessDenied, StatementTimeout
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.group.plugin import read_view
+from raftctl.mysql.observe.readers import read_all
+from raftctl.mysql.replication.clone import is_cloning
+from raftctl.mysql.server_config import METADATA_LOCKS
+
+_SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
+_INSTALLED_ACCOUNTS = frozenset({"root", "mysql.sys", "mysql.session", "mysql.infoschema", "debian-sys-maint"})
+REPLICATION_FILTERS = frozenset(
+    f"replicate_{kind}"
+    for kind in ("do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table", "rewrite_db")
+)
+_WITHOUT_DATA = _SYSTEM_SCHEMAS - {"mysql"}
+_BINLOG_STATUS_SECONDS = 2.0
+_GLOBAL_GRANT = re.compile(r"GRANT ([A-Z_, ]+) ON \*\.\* TO ")
+_RULE = re.compile(r"\([^)]*\)|[^,]+")  # a rule of replicate_rewrite_db is a pair: (from,to)
+_STATUS = """('Ssl_server_not_after', 'Innodb_redo_log_enabled',
+  'Rpl_semi_sync_source_clients', 'Rpl_semi_sync_master_clients',
+  'Rpl_semi_sync_replica_status', 'Rpl_semi_sync_slave_status')"""
+_PLUGINS = """SELECT PLUGIN_NAME AS name, PLUGIN_TYPE AS kind, PLUGIN_LIBRARY AS `library`
+FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'"""
+_CHANNELS = """SELECT CHANNEL_NAME, HOST, PORT, COALESCE(DESIRED_DELAY, 0), COALESCE(SOURCE_UUID, '')
+FROM performance_schema.replication_connection_configuration
+LEFT JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME)
+LEFT JOIN performance_schema.replication_connection_status USING (CHANNEL_NAME)
+WHERE LEFT(CHANNEL_NAME, 18) <> 'group_replication_'"""
+_TABLESPACES = """SELECT COALESCE(SUM(FILE_SIZE), 0) AS bytes, COALESCE(SUM(ENCRYPTION = 'Y'), 0) AS encrypted
+FROM information_schema.INNODB_TABLESPACES"""
+_EVENTS = """SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) AS name FROM information_schema.EVENTS
+WHERE STATUS = 'ENABLED' ORDER BY name LIMIT 5"""
+
+
+class ReplicationChannel(msgspec.Struct, frozen=True):
+    name: str
+    source_host: str
+    source_port: int
+    delay_seconds: int = 0
+    source_uuid: str = ""  # "" if it has never connected
+    runs: bool | None = None  # one of its threads is started; None if unknown
+
+
+class Plugin(msgspec.Struct, frozen=True):
+    kind: str  # as in information_schema.PLUGINS
+    library: str = ""  # empty if it is built in
+
+
+class UserTables(msgspec.Struct, frozen=True):
+    """The number of non-system tables, and the names of some that are unsafe to replicate."""
+
+    total: int
+    not_innodb: tuple[str, ...] = ()
+    without_key: tuple[str, ...] = ()  # without a primary key, and without a unique key that replaces it
+
+
+class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of one MySQL server."""
+
+    version: str
+    server_uuid: str
+    variables: dict[str, str]  # system variables, by name in lower case
+    dynamic: frozenset[str]  # the variables set at run time: their value at the next start is unknown
+    plugins: frozenset[str]
+    gtid_executed: GTIDSet
+    gtid_purged: GTIDSet
+    tables: UserTables | None  # None if only raftctl's account could log in: that account cannot see user tables
+    tls: bool
+    verifiable: bool = True  # replicas can verify its certificate
+    certificate: ServerCertificate = ServerCertificate(b"")
+    channels: tuple[ReplicationChannel, ...] = ()
+    missing_privileges: tuple[str, ...] = ()  # privileges that the DBA's account lacks to create raftctl's account
+    own_account: bool = False  # raftctl's account works
+    cloning: bool = False  # a running CLONE is replacing this server's data
+    unused: bool = False  # it contains nothing except what its installation created
+    data_bytes: int = 0  # estimated size of a CLONE from this server; 0 if unknown
+    group: GroupView | None = None  # the MySQL group that it is in
+    group_received: GTIDSet = GTIDSet()  # GTIDs received from a MySQL group, even if the server has left the group
+    plugin_details: dict[str, Plugin] = {}  # of the active plugins
+    plugin_files: frozenset[str] | None = None  # the files in plugin_dir; None if unknown: SQL cannot list them
+    disabled_plugins: frozenset[str] = frozenset()  # loaded, but turned off or failed
+    # Filters are pairs of option and rule, such as ("replicate_do_db", "app"). None if unknown.
+    replication_filters: tuple[tuple[str, str], ...] | None = ()
+    binlog_filters: tuple[tuple[str, str], ...] | None = ()
+    readers: tuple[Reader, ...] = ()
+    semi_sync_clients: int = 0  # how many replicas acknowledge to this server
+    acknowledges: bool = False  # this server acknowledges to its source
+    has_grant_tables: bool = True
+    has_redo_log: bool = True
+    has_encrypted_tablespaces: bool = False
+    has_keyring: bool | None = False  # None if unknown
+    outside_directories: tuple[str, ...] = ()  # hold tablespaces, and are not in the data directory
+    anonymous_hosts: tuple[str, ...] = ()  # the hosts of accounts without a user name
+    enabled_events: tuple[str, ...] = ()  # at most five; needs the privilege EVENT
+    prepared_xa: int = 0
+    exempting_roles: tuple[str, ...] = ()  # mandatory roles with CONNECTION_ADMIN or SUPER; only the DBA sees them
+
+
+def mysql_facts(
+    conn: Connection, *, is_admin: bool, own_account: bool, needed: Collection[str] = ADMIN_PRIVILEGES
+) -> ServerFacts:
+    """Collect the facts about one server. Also works with performance_schema = OFF. Raises MySQLError.
+
+    Set `is_admin` if `conn` uses the DBA's account, which must be able to grant the `needed` privileges.
+    Set `own_account` if raftctl's MySQL account works."""
+    version = conn.scalar("SELECT VERSION()")
+    try:
+        ServerVersion.parse(version)
+    except MySQLError:
+        return _of_unsupported(conn, version)
+    missing = missing_privileges(conn, needed) if is_admin else ()
+    try:
+        facts = _read(conn, is_admin=is_admin, own_account=own_account)
+    except AccessDenied as error:
+        if not missing:
+            raise
+        what = f"the DBA's account cannot inspect the server, and cannot grant {', '.join(missing)}: {error}"
+        raise MySQLError(what, hint="set mysql.admin_user to an account such as root") from None
+    return msgspec.structs.replace(facts, missing_privileges=missing)
+
+
+def _of_unsupported(conn: Connection, version: str) -> ServerFacts:
+    """Return enough to name the version as the cause. The other queries would fail with misleading errors."""
+    facts = bare_facts(version, _named(conn, "SHOW GLOBAL VARIABLES"))
+    return msgspec.structs.replace(facts, tls=False, own_account=False)
+
+
+def bare_facts(version: str, variables: dict[str, str]) -> ServerFacts:
+    """Return facts of which only the variables are known."""
+    return ServerFacts(
+        version=version,
+        server_uuid=variables.get("server_uuid", ""),
+        variables=variables,
+        dynamic=frozenset(),
+        plugins=frozenset(),
+        gtid_executed=GTIDSet(),
+        gtid_purged=GTIDSet(),
+        tables=None,
+        tls=True,
+        own_account=True,
+    )
+
+
+def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts:
+    variables = global_variables(conn)
+    status = _named(conn, f"SHOW GLOBAL STATUS WHERE Variable_name IN {_STATUS}")
+    plugins = {row["name"]: Plugin(row["kind"], row["library"] or "") for row in conn.query(_PLUGINS)}
+    channels = tuple(ReplicationChannel(*row.values()) for row in conn.query(_CHANNELS))
+    versions = variables["tls_version"].lower()
+    tls = bool(status["Ssl_server_not_after"]) and ("tlsv1.2" in versions or "tlsv1.3" in versions)
+    certificate = read_certificate(conn.endpoint, None, timeout=conn.timeout) if tls else ServerCertificate(b"")
+    tablespaces = conn.query(_TABLESPACES)[0]
+    view = read_view(conn)
+    return ServerFacts(
+        version=variables["version"],
+        server_uuid=variables["server_uuid"],
+        variables=variables,
+        dynamic=_column(
+            conn, "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE VARIABLE_SOURCE = 'DYNAMIC'"
+        ),
+        plugins=frozenset(plugins),
+        # SHOW GLOBAL VARIABLES truncates values to 1024 characters
+        gtid_executed=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed")),
+        gtid_purged=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_purged")),
+        tables=user_tables(conn) if is_admin else None,
+        tls=tls,
+        verifiable=bool(certificate.authority),
+        certificate=certificate,
+        channels=channels,
+        own_account=own_account,
+        has_grant_tables=_has_grant_tables(conn),
+        cloning="clone" in plugins and is_cloning(conn),
+        unused=is_admin and not channels and _is_unused(conn),
+        data_bytes=int(tablespaces["bytes"]) if is_admin else 0,
+        group=None if view.state is GroupState.OFFLINE else view,
+        group_received=view.gtid_received,
+        plugin_details=plugins,
+        disabled_plugins=_column(
+            conn, "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'DISABLED'"
+        ),
+        replication_filters=_replication_filters(conn, variables),
+        binlog_filters=binlog_filters(conn, variables),
+        readers=read_all(conn),
+        semi_sync_clients=sum(int(status.get(f"Rpl_semi_sync_{role}_clients", 0)) for role in ("source", "master")),
+        acknowledges=any(status.get(f"Rpl_semi_sync_{role}_status") == "ON" for role in ("replica", "slave")),
+        has_redo_log=status.get("Innodb_redo_log_enabled") != "OFF",
+        has_encrypted_tablespaces=bool(tablespaces["encrypted"]),
+        # Without a keyring, this question leaves a warning in the error log. So members are not asked again.
+        has_keyring=None if own_account else _has_keyring(conn, plugins, variables),
+        outside_directories=_outside_directories(conn, variables["datadir"]),
+        anonymous_hosts=tuple(sorted(_column(conn, "SELECT host FROM mysql.user WHERE user = ''"))),
+        enabled_events=tuple(row["name"] for row in conn.query(_EVENTS)),
+        prepared_xa=_prepared_xa(conn) if is_admin else 0,
+        exempting_roles=_exempting_roles(conn, variables.get("mandatory_roles", "")) if is_admin else (),
+    )
+
+
+def global_variables(conn: Connection) -> dict[str, str]:
+    """Return all global variables, and the effect of two options of performance_schema that have no variable."""
+    found = _named(conn, "SHOW GLOBAL VARIABLES")
+    row = conn.query(  # without performance_schema, both tables are empty
+        "SELECT (SELECT ENABLED FROM performance_schema.setup_instruments WHERE NAME = %s) AS locks,"
+        " (SELECT ENABLED FROM performance_schema.setup_consumers WHERE NAME = 'global_instrumentation') AS anything",
+        (METADATA_LOCKS,),
+    )[0]
+    locks, anything = ("ON" if row[name] == "YES" else "OFF" for name in ("locks", "anything"))
+    return found | {
+        "performance_schema_instrument": f"{METADATA_LOCKS}={locks}",
+        "performance_schema_consumer_global_instrumentation": anything,
+    }
+
+
+def _replication_filters(conn: Connection, variables: Mapping[str, str]) -> tuple[tuple[str, str], ...] | None:
+    """Return the global filters and those of the default channel. None if nothing shows them."""
+    if variables.get("performance_schema") == "ON":
+        columns = "SELECT FILTER_NAME, FILTER_RULE FROM performance_schema"
+        rows = conn.query(f"{columns}.replication_applier_global_filters")
+        rows += conn.query(f"{columns}.replication_applier_filters WHERE CHANNEL_NAME = ''")
+        lists = [(row["FILTER_NAME"], row["FILTER_RULE"]) for row in rows]
+    elif channel := [row for row in conn.query("SHOW REPLICA STATUS") if not row["Channel_Name"]]:
+        lists = [(name, rules) for name, rules in channel[0].items() if name.lower() in REPLICATION_FILTERS]
+    else:
+        return None
+    return split_rules(lists)
+
+
+def split_rules(lists: Iterable[Sequence[str]]) -> tuple[tuple[str, str], ...]:
+    """Turn pairs of an option and its list of rules into pairs of an option and one rule."""
+    return tuple(sorted({(name.lower(), rule) for name, rules in lists for rule in _RULE.findall(rules)}))
+
+
+def filter_texts(filters: Iterable[tuple[str, str]]) -> set[str]:
+    """Return the filters as `option = rule`, except those that only ignore a schema without data."""
+    return {
+        f"{option} = {rule}"
+        for option, rule in filters
+        if "ignore" not in option or rule.replace("\\", "").partition(".")[0] not in _WITHOUT_DATA
+    }
+
+
+def binlog_filters(conn: Connection, variables: Mapping[str, str]) -> tuple[tuple[str, str], ...] | None:
+    """Return None if the server does not answer in time.
+
+    Only this statement shows them, and it hangs while commits wait for a replica. So it gets a session of its own."""
+    statement = (
+        "SHOW BINARY LOG STATUS" if ServerVersion.parse(variables["version"]) >= (8, 2, 0) else "SHOW MASTER STATUS"
+    )
+    try:
+        with connect(conn.endpoint, connect_timeout=conn.timeout, timeout=_BINLOG_STATUS_SECONDS) as own:
+            rows = own.query(statement)
+    except StatementTimeout:
+        return None
+    columns = ("Binlog_Do_DB", "Binlog_Ignore_DB")
+    return tuple((name.lower(), rule) for row in rows for name in columns for rule in _RULE.findall(row[name]))
+
+
+def _has_keyring(conn: Connection, plugins: Mapping[str, Plugin], variables: Mapping[str, str]) -> bool | None:
+    if any(plugin.kind == "KEYRING" for plugin in plugins.values()):
+        return True
+    if variables.get("performance_schema") != "ON":
+        return None
+    status = _named(conn, "SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status")
+    return status.get("Component_status") == "Active"
+
+
+def _outside_directories(conn: Connection, datadir: str) -> tuple[str, ...]:
+    """Undo tablespaces do not count: CLONE puts them into the recipient's own directory."""
+    paths = _column(conn, "SELECT PATH FROM information_schema.INNODB_DATAFILES WHERE PATH LIKE '/%.ibd'")
+    return tuple(sorted({posixpath.dirname(path) for path in paths if not path.startswith(datadir)}))
+
+
+def _exempting_roles(conn: Connection, mandatory_roles: str) -> tuple[str, ...]:
+    found = []
+    for role in filter(None, map(str.strip, mandatory_roles.split(","))):
+        user, _, host = (part.strip("`'\"") for part in role.partition("@"))
+        try:
+            grants = _column_of(conn.query("SHOW GRANTS FOR %s@%s", (user, host or "%")))
+        except MySQLError:  # the role does not exist, or the DBA's account may not look
+            if not conn.is_open:
+                raise
+            continue
+        held = {name.strip() for line in grants if (grant := _GLOBAL_GRANT.match(line)) for name in grant[1].split(",")}
+        if held & {"CONNECTION_ADMIN", "SUPER"}:
+            found.append(role)
+    return tuple(found)
+
+
+def _prepared_xa(conn: Connection) -> int:
+    may_list = _has_grant_tables(conn) and "XA_RECOVER_ADMIN" in _privileges(conn)
+    return len(conn.query("XA RECOVER CONVERT XID")) if may_list else 0
+
+
+_USER_TABLES = (
+    "information_schema.TABLES WHERE TABLE_TYPE = 'BASE TABLE'"
+    " AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema')"
+)
+_NOT_INNODB = "ENGINE <> 'InnoDB'"
+_WITHOUT_KEY = """(TABLE_SCHEMA, TABLE_NAME) NOT IN (
+  SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.STATISTICS WHERE NON_UNIQUE = 0
+  GROUP BY TABLE_SCHEMA, TABLE_NAME, INDEX_NAME HAVING SUM(NULLABLE = 'YES') = 0)"""
+
+
+def user_tables(conn: Connection) -> UserTables:
+    """Count and check the non-system tables. `conn` must use the DBA's account to see them."""
+
+    def some(condition: str) -> tuple[str, ...]:
+        names = f"SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name FROM {_USER_TABLES}"  # noqa: S608
+        return tuple(row["name"] for row in conn.query(f"{names} AND {condition} ORDER BY name LIMIT 5"))
+
+    total = int(conn.scalar(f"SELECT COUNT(*) FROM {_USER_TABLES}"))  # noqa: S608
+    return UserTables(total, not_innodb=some(_NOT_INNODB), without_key=some(_WITHOUT_KEY))
+
+
+def _is_unused(conn: Connection) -> bool:
+    """Whether the server contains only what its installation created.
+
+    A new server can have GTIDs: MySQL 9.7 starts with gtid_mode ON, and a package's script creates an account."""
+    schemas = _column(conn, "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA")
+    users = _column(conn, "SELECT user AS user FROM mysql.user")
+    return schemas <= _SYSTEM_SCHEMAS and {user for user in users if not is_own(user)} <= _INSTALLED_ACCOUNTS
+
+
+def missing_privileges(conn: Connection, needed: Collection[str]) -> tuple[str, ...]:
+    """Return the `needed` global privileges that this session cannot grant. Its active roles count."""
+    if not _has_grant_tables(conn):
+        return ()
+    held = _privileges(conn)
+    return tuple(privilege for privilege in (*needed, *policy_privileges(conn)) if not held.get(privilege))
+
+
+def optional_privileges(conn: Connection) -> tuple[str, ...]:
+    """Return the optional privileges of raftctl's account that this session can grant."""
+    missing = missing_privileges(conn, OPTIONAL_PRIVILEGES)
+    return tuple(privilege for privilege in OPTIONAL_PRIVILEGES if privilege not in missing)
+
+
+def _has_grant_tables(conn: Connection) -> bool:
+    return not str(conn.scalar("SELECT CURRENT_USER()")).startswith("skip-grants")
+
+
+def _privileges(conn: Connection) -> dict[str, bool]:
+    """Return the session's global privileges, each with whether it can grant it."""
+    held: dict[str, bool] = {}
+    for line in _column(conn, "SHOW GRANTS"):
+        if grant := _GLOBAL_GRANT.match(line):
+            for privilege in map(str.strip, grant[1].split(",")):
+                held[privilege] = held.get(privilege, False) or line.endswith(" WITH GRANT OPTION")
+    return held
+
+
+def _named(conn: Connection, sql: str) -> dict[str, str]:
+    return dict(tuple(row.values()) for row in conn.query(sql))
+
+
+def _column(conn: Connection, sql: str) -> frozenset[str]:
+    return _column_of(conn.query(sql))
+
+
+def _column_of(rows: Iterable[Row]) -> frozenset[str]:
+    return frozenset(next(iter(row.values())) for row in rows)

@@ -1,0 +1,1 @@
+"""Change a server's replication: channels, semi-sync, relay log, CLONE."""

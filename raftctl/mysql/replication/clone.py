@@ -1,0 +1,175 @@
+"""Replace a server's data with a copy from another server (the CLONE plugin).
+
+Clone from a primary, not from a replica. From a replica, CLONE copies the replication channel but not the relay logs.
+MySQL 9.7.4 may then crash once (std::bad_alloc) when a query reads the replication tables of performance_schema.
+
+Manual: https://dev.mysql.com/doc/refman/8.4/en/clone-plugin-remote.html"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+from dataclasses import dataclass
+
+from raftctl.errors import MySQLError
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import ConnectionLost, NotVerified
+from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
+from raftctl.mysql.fencing import end_client_sessions
+from raftctl.mysql.replication.replica import Source, end_replication
+
+_RESTART_FAILED = 3707  # ER_RESTART_SERVER_FAILED: cloned, but nothing restarts mysqld
+_XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account without XA_RECOVER_ADMIN
+_STATEMENT_SECONDS = 5.0
+DROP_DATA = "DROP DATA"  # the first stage
+
+
+class AfterClone(enum.Enum):
+    """Whether mysqld restarts by itself after a CLONE, to use the donor's data."""
+
+    RESTARTS = "restarts"  # mysqld exits with status 16, and its supervisor restarts it
+    MUST_BE_STARTED = "must-be-started"  # it has shut down, or is about to
+
+
+@dataclass(frozen=True)
+class CloneProgress:
+    """The progress of a CLONE.
+
+    `state`: "In Progress", "Completed", "Failed" or "Interrupted". `stage`: the latest one, such as "FILE COPY" or
+        "RECOVERY".
+    `bytes_done`, `bytes_estimated`: the sum of all stages so far, so the estimate grows with each stage.
+    `began`: the server's time at the start. It identifies a CLONE, also after restarts."""
+
+    state: str
+    stage: str
+    bytes_done: int
+    bytes_estimated: int
+    error: str = ""
+    began: str = ""
+
+
+def clone_from(conn: Connection, donor: Source, clearance: Clearance, *, timeout: float) -> AfterClone:
+    """Replace this server's data, including accounts, with the donor's.
+
+    Stops replication and leaves it stopped. `timeout` limits the CLONE statement. `donor.user` needs BACKUP_ADMIN on
+    the donor. If the result is RESTARTS, wait until mysqld is up, then check the outcome with `clone_progress`.
+
+    Raises NotVerified if replication does not stop. The server then stays in offline_mode, and the caller must kill it.
+    Raises MySQLError if MySQL refuses the CLONE. The server is then read-only and accepts clients again."""
+    host = donor.host.lower()  # MySQL compares it with the list in lower case
+    if ":" in host:  # MySQL splits each entry of clone_valid_donor_list at its first colon
+        raise MySQLError(
+            f"MySQL cannot CLONE from an IPv6 address such as {host}, but only from a host name for it",
+            hint="give each member a host name as its address",
+        )
+    conn.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{host}:{donor.port}",), timeout=_STATEMENT_SECONDS)
+    conn.execute("SET GLOBAL clone_ssl_ca = %s", (donor.authority or None,), timeout=_STATEMENT_SECONDS)
+    # CLONE needs super_read_only off, so offline_mode must keep the clients out
+    conn.execute("SET GLOBAL offline_mode = ON", timeout=_STATEMENT_SECONDS)
+    try:
+        # CLONE's own STOP REPLICA can wait for ever for a partly received transaction (MySQL 9.7.4)
+        end_replication(conn, timeout=_STATEMENT_SECONDS)
+    except MySQLError as error:  # for example, MySQL refuses to stop the applier during a backup lock
+        raise NotVerified(f"cannot stop replication: {error}") from None
+    # offline_mode spares accounts like root. Their new sessions start read-only, until the restart that ends a CLONE.
+    try:
+        conn.execute("SET GLOBAL transaction_read_only = ON", timeout=_STATEMENT_SECONDS)
+        with contextlib.suppress(NotVerified):
+            end_client_sessions(conn, timeout=_STATEMENT_SECONDS)
+        conn.execute("SET GLOBAL super_read_only = OFF", timeout=_STATEMENT_SECONDS)
+    except MySQLError:
+        _reopen(conn)
+        raise
+    try:
+        erase(
+            conn,
+            clearance,
+            "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s REQUIRE SSL",
+            (donor.user, host, donor.port, donor.password),
+            timeout=timeout,
+        )
+    except ConnectionLost:
+        return AfterClone.RESTARTS
+    except MySQLError as error:
+        if error.code == _RESTART_FAILED:
+            return AfterClone.MUST_BE_STARTED
+        _reopen(conn)
+        raise
+    return AfterClone.RESTARTS
+
+
+def _reopen(conn: Connection) -> None:
+    """Undo the preparations for a CLONE that has failed. Without a connection, the next CLONE's restart does it."""
+    if conn.is_open:
+        conn.execute("SET GLOBAL transaction_read_only = OFF, GLOBAL super_read_only = ON", timeout=_STATEMENT_SECONDS)
+        conn.execute("SET GLOBAL offline_mode = OFF", timeout=_STATEMENT_SECONDS)
+
+
+def clone_progress(conn: Connection) -> CloneProgress | None:
+    """Return the running or the last CLONE into this server, None if there was none."""
+    rows = conn.query(
+        # After a restart of mysqld, an interrupted CLONE is still "In Progress", but has no session.
+        "SELECT IF(status.STATE = 'In Progress' AND status.PID = 0, 'Interrupted', status.STATE) AS state,"
+        " status.ERROR_MESSAGE AS error, CAST(status.BEGIN_TIME AS CHAR) AS began,"
+        " stage.STAGE AS stage,"
+        " stage.DATA AS bytes_done, stage.ESTIMATE AS bytes_estimated"
+        " FROM performance_schema.clone_status AS status"
+        " JOIN performance_schema.clone_progress AS stage USING (ID)"
+        " WHERE stage.STATE <> 'Not Started' ORDER BY stage.BEGIN_TIME"
+    )
+    if not rows:
+        return None
+    return CloneProgress(
+        state=rows[-1]["state"],
+        stage=rows[-1]["stage"],
+        bytes_done=int(sum(row["bytes_done"] or 0 for row in rows)),
+        bytes_estimated=int(sum(row["bytes_estimated"] or 0 for row in rows)),
+        error=rows[-1]["error"],
+        began=rows[-1]["began"] or "",
+    )
+
+
+def discard_prepared_xa(conn: Connection) -> int:
+    """Roll back the prepared XA transactions, but only while a CLONE drops this server's data. Return their number.
+
+    Their locks block the CLONE for ever, and survive a restart. Nothing is decided for the application: the donor
+    keeps its prepared transactions, and the copy has them again. Raises MySQLError. Do not use `conn` afterwards."""
+    progress = clone_progress(conn)
+    if progress is None or (progress.state, progress.stage) != ("In Progress", DROP_DATA):
+        return 0
+    try:
+        prepared = conn.query("XA RECOVER CONVERT XID")
+    except MySQLError as error:
+        if error.code != _XA_REFUSED:
+            raise
+        raise MySQLError(
+            "cannot look for prepared XA transactions, which block a CLONE: raftctl's account lacks XA_RECOVER_ADMIN."
+            " `raftctl bootstrap` grants it, if it can log in with the DBA's account"
+        ) from None
+    conn.execute("SET SESSION sql_log_bin = 0")
+    clearance = clear(NOTHING)  # that of the running CLONE covers them
+    for row in prepared:
+        xid, length = bytes.fromhex(row["data"].removeprefix("0x")), row["gtrid_length"]
+        erase(conn, clearance, f"XA ROLLBACK X'{xid[:length].hex()}', X'{xid[length:].hex()}', {row['formatID']:d}")
+    return len(prepared)
+
+
+def was_refused(conn: Connection) -> bool:
+    """Whether the last CLONE into this server failed before it changed any data.
+
+    MySQL begins the first stage, which deletes the data, only after all checks (`Client::set_locators` in
+    plugin/clone/src/clone_client.cc)."""
+    return clone_progress(conn) is None
+
+
+def last_clone(conn: Connection) -> str:
+    """Return `CloneProgress.began` of the last CLONE, "" if there was none."""
+    return str(conn.scalar("SELECT CAST(BEGIN_TIME AS CHAR) FROM performance_schema.clone_status") or "")
+
+
+def is_cloning(conn: Connection) -> bool:
+    """Whether a CLONE is replacing this server's data.
+
+    A CLONE continues after the session that started it has ended. The plugin must be loaded."""
+    progress = clone_progress(conn)
+    return progress is not None and progress.state == "In Progress"

@@ -1,0 +1,50 @@
+"""Ask a server for its binary log as a replica does, and hang up at the first event (rule R17).
+
+By then the server has checked the account, that it still has every transaction that the replica lacks, and that it
+can open the first file to send. The request does no harm:
+- It has no server UUID and the server id 0, so the server ends no other dump thread.
+- It does not ask for semi-sync, so it acknowledges nothing.
+- It names no heartbeat period. The server then answers at the first event that it skips, and stops when it finds the
+  connection closed, instead of reading the whole file.
+
+https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_com_binlog_dump_gtid.html"""
+
+from __future__ import annotations
+
+import itertools
+import struct
+import uuid
+from typing import Final
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.mysql.connection.client import Connection
+
+_DUMP_GTID: Final = 0x1E
+_NON_BLOCKING: Final = 1
+_FIRST_EVENT: Final = 4
+_PACKETS: Final = 2  # the first one only names the file, before the server opens it
+_TAGGED_FORMAT: Final = 1 << 56 | 1
+
+
+def ask_for_binary_log(conn: Connection, has: GTIDSet) -> None:
+    """Raise MySQLError if the server would not serve a replica that `has` these transactions. Closes `conn`."""
+    conn.execute(
+        "SET @source_binlog_checksum = @@GLOBAL.binlog_checksum, @master_binlog_checksum = @@GLOBAL.binlog_checksum"
+    )
+    gtids = encode(has)
+    conn.command(
+        _DUMP_GTID, struct.pack("<HIIQI", _NON_BLOCKING, 0, 0, _FIRST_EVENT, len(gtids)) + gtids, packets=_PACKETS
+    )
+    conn.close()
+
+
+def encode(gtids: GTIDSet) -> bytes:
+    """Return the set in MySQL's binary form. The form with tags exists from 8.3 on."""
+    sources = [(key, list(spans)) for key, spans in itertools.groupby(gtids.intervals(), lambda i: (i.uuid, i.tag))]
+    is_tagged = any(tag for (_, tag), _ in sources)
+    parts = [struct.pack("<Q", len(sources) << 8 | _TAGGED_FORMAT if is_tagged else len(sources))]
+    for (server, tag), spans in sources:
+        parts.append(uuid.UUID(server).bytes + (bytes([len(tag) << 1]) + tag.encode() if is_tagged else b""))
+        parts.append(struct.pack("<Q", len(spans)))
+        parts += (struct.pack("<QQ", span.first, span.last + 1) for span in spans)
+    return b"".join(parts)

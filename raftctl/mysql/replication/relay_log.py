@@ -1,0 +1,123 @@
+"""Flush the relay log to disk. It holds received transactions that are not applied yet."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from raftctl import untrusted_files
+from raftctl.durable_file import sync_directory
+from raftctl.errors import MySQLError
+from raftctl.mysql.binlog.reader import read_index
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import NotVerified
+
+# How many events MySQL may write between two syncs where it does not sync each one (MySQL's default).
+UNSYNCED_EVENTS: Final = 10_000
+
+_INDEX_SECONDS: Final = 2.0  # how long to wait while mysqld replaces its relay log index
+_LOOK_SECONDS: Final = 0.005
+
+# An fsync has no deadline and cannot be cancelled. If a disk stalls, only this thread waits.
+_syncing = ThreadPoolExecutor(1, thread_name_prefix="relay-log")
+
+
+@dataclass(frozen=True)
+class RelayLogs:
+    """Where a server on this host keeps its relay logs. `owner`: the user that mysqld runs as."""
+
+    datadir: Path
+    index: str
+    owner: int | None
+
+    def files(self) -> list[Path]:
+        """Return the files that exist, whatever the index says. Raises OSError."""
+        index = self.datadir / self.index
+        return sorted(p for p in index.parent.iterdir() if p.stem == index.stem and p.suffix[1:].isdigit())
+
+    def check(self) -> None:
+        """Raise OSError if `sync` would not find the files. A sync here could swallow an I/O error (rule R13)."""
+        index = self.datadir / self.index
+        if not _names(index, self.owner):
+            raise FileNotFoundError(errno.ENOENT, f"{index} lists no relay log")
+        _require_all(index, self.owner, lambda name: (self.datadir / name).exists())
+
+    def sync(self, *, timeout: float) -> None:
+        """Sync the files. This is cheap if they are on disk already.
+
+        Raises NotVerified after `timeout` seconds, and MySQLError if they cannot be read."""
+        done = _syncing.submit(_sync_all, self.datadir, self.index, self.owner)
+        try:
+            done.result(timeout)
+        except TimeoutError:
+            done.cancel()
+            raise NotVerified(f"syncing the relay log in {self.datadir} took more than {timeout:g} s") from None
+        except OSError as error:
+            why = f"{error.strerror} ({error.filename})" if error.filename else error.strerror or error
+            hint = "raftctl must be able to read MySQL's files" if isinstance(error, PermissionError) else ""
+            raise MySQLError(f"cannot sync the relay log in {self.datadir}: {why}", hint=hint) from error
+
+
+def locate(conn: Connection) -> RelayLogs:
+    row = conn.query("SELECT @@GLOBAL.relay_log_index AS place, @@GLOBAL.datadir AS datadir")[0]
+    return RelayLogs(Path(row["datadir"]), row["place"] or "", conn.server_user())
+
+
+def sync_relay_logs(conn: Connection, *, timeout: float) -> None:
+    """Make every received transaction durable. Raises like `RelayLogs.sync`.
+
+    Newer events may stay unsynced, unless the receiver is stopped or syncs each event."""
+    locate(conn).sync(timeout=timeout)
+
+
+def sync_each_event(conn: Connection, *, on: bool, timeout: float) -> None:
+    """Set sync_relay_log. A running receiver follows at once. Manual:
+
+    https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html#sysvar_sync_relay_log"""
+    conn.execute("SET GLOBAL sync_relay_log = %s", (1 if on else UNSYNCED_EVENTS,), timeout=timeout)
+
+
+def _sync_all(datadir: Path, place: str, owner: int | None) -> None:
+    index = datadir / place
+    _require_all(index, owner, lambda name: _sync(datadir / name, owner))
+    sync_directory(index.parent)
+
+
+def _require_all(index: Path, owner: int | None, is_there: Callable[[str], bool]) -> None:
+    missing = {name for name in _names(index, owner) if not is_there(name)}
+    # A file that was applied and removed meanwhile is no longer in the index. Any other missing file may hold
+    # transactions that were never applied, so this member cannot report them as durable.
+    if lost := missing.intersection(_names(index, owner)):
+        raise FileNotFoundError(errno.ENOENT, f"{index} lists missing relay logs: {', '.join(sorted(lost))}")
+
+
+def _names(index: Path, owner: int | None) -> list[str]:
+    """Return the relay logs; none if the server was never a replica.
+
+    The server replaces its index by deleting it and renaming another file, so the index may be missing for a moment.
+    Raises OSError if it stays missing."""
+    attempts = int(_INDEX_SECONDS / _LOOK_SECONDS)
+    for _ in range(attempts):
+        try:
+            return read_index(index, owner=owner)
+        except FileNotFoundError:
+            if not any(file.name.startswith(f"{index.stem}.") for file in index.parent.iterdir()):
+                return []
+            time.sleep(_LOOK_SECONDS)
+    raise FileNotFoundError(errno.ENOENT, f"{index} is missing, but relay logs exist")
+
+
+def _sync(path: Path, owner: int | None) -> bool:
+    """Sync one file. Returns False if it does not exist."""
+    try:
+        with untrusted_files.opened(path, owner=owner) as descriptor:
+            os.fsync(descriptor)
+    except FileNotFoundError:
+        return False
+    return True

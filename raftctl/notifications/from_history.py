@@ -1,0 +1,129 @@
+"""Turn history entries into events. All steps of a change of primary become one event."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from raftctl.cluster.commands import Proof
+from raftctl.cluster.events import Event, Severity
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.state import HistoryEntry
+from raftctl.notifications.model import FAILOVER, SWITCHOVER, Occurrence, make_id, span
+
+_BEGINS: Final = frozenset({Event.BEGIN_FAILOVER, Event.BEGIN_SWITCHOVER})
+_ENDS: Final = frozenset({Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED})
+_STEPS: Final = frozenset(
+    {
+        *_ENDS,
+        *(Event.BEGIN_SWITCHOVER, Event.STOP_WRITES, Event.PROMOTE, Event.OPENED, Event.FIRST_WRITE, Event.REJOINED),
+        *(Event.INIT_CLUSTER, Event.LEARN_CERTIFICATE, Event.CHANGE_TIMERS, Event.NOTIFIED),
+    }
+)
+# An issue of `status` tells these, and also when they end.
+_AS_ISSUES: Final = frozenset(
+    {
+        *(Event.LOCKOUT, Event.SHRINK_SYNC_SET, Event.ADMIT, Event.GROW_SYNC_SET, Event.CHANGE_ACKS),
+        *(Event.PAUSE, Event.RESUME, Event.HELD_BACK, Event.UNFIT, Event.FIT_AGAIN, Event.OUTSIDER_COUNTED),
+        *(Event.ERRANT_TRANSACTIONS, Event.ERRANT_TRANSACTIONS_GONE),
+    }
+)
+_SUMMARIES: Final[Mapping[str, str]] = {
+    Event.BEGIN_FAILOVER: "a failover has begun",
+    Event.ABORT_SWITCHOVER: "a switchover was aborted",
+    Event.FORCE_MEMBERS: "force-members has made {member} the primary",
+    Event.CHANGE_SETTINGS: "settings changed",
+    Event.UNACKNOWLEDGED_REMOVED: "{member}: unacknowledged transactions removed",
+    Event.UNACKNOWLEDGED_KEPT: "{member}: unacknowledged transactions kept",
+    Event.HOOK: "{member}: a hook has failed",
+    Event.NOTIFY_FAILED: "{member} cannot deliver notifications",
+}
+
+
+def events_after(history: Sequence[HistoryEntry], index: int, noticed: Mapping[int, float]) -> list[Occurrence]:
+    """Return the events of the entries after `index`.
+
+    `noticed`: for how many seconds the primary had failed when an epoch began, as far as known."""
+    if not history or history[-1].index <= index:
+        return []
+    changes = [steps for steps in _changes(history) if steps[-1].index > index]
+    folded = {step.index for steps in changes for step in steps}
+    others = (_single(entry) for entry in history if entry.index > index and entry.index not in folded)
+    return [*(_change(steps, history, noticed) for steps in changes), *filter(None, others)]
+
+
+def _changes(history: Sequence[HistoryEntry]) -> Iterator[list[HistoryEntry]]:
+    """Yield the main steps of each change of primary that is complete."""
+    steps: list[HistoryEntry] = []
+    for entry in history:
+        if entry.kind in _BEGINS or (steps and entry.kind in (Event.STOP_WRITES, Event.PROMOTE)):
+            steps.append(entry)
+        elif entry.kind in (Event.ABORT_SWITCHOVER, Event.FORCE_MEMBERS):
+            steps = []
+        elif entry.kind in _ENDS and (steps or entry.kind == Event.GROUP_ELECTED):
+            yield [*steps, entry]
+            steps = []
+
+
+def _change(steps: list[HistoryEntry], history: Sequence[HistoryEntry], noticed: Mapping[int, float]) -> Occurrence:
+    first, last = steps[0], steps[-1]
+    old, new = first.before, last.after
+    failure = next((step for step in steps if step.kind == Event.BEGIN_FAILOVER), None)
+    if first.kind == Event.GROUP_ELECTED:
+        failure = first
+    stop = next((step for step in steps if not step.after), last)
+    opened = next((e for e in history if e.kind == Event.OPENED and e.epoch == last.epoch), last)
+    seconds = max(min(opened.at_ms, last.at_ms) - stop.at_ms, 0) / 1000
+    before = noticed.get(stop.epoch) if stop is failure else 0.0
+    if before is not None:
+        outage = f"Writes stopped for about {span(before + seconds)}."
+    else:
+        outage = "" if stop is last else f"Writes resumed {span(seconds)} after the failover began."
+    kind = FAILOVER if failure else SWITCHOVER
+    loss, advice = "No acknowledged write was lost.", ""
+    if any(step.detail.get("proof") == Proof.ASYNC_MAJORITY for step in steps):
+        loss = f"Acknowledged writes that only {old} had are lost, because durability is async."
+        advice = f"when {old} returns, `raftctl history` says whether it had such writes, and where they are saved"
+    if any(
+        e.kind == Event.LOSS_ACCEPTED and "failover" in e.detail and first.index < e.index < last.index for e in history
+    ):
+        loss = "Acknowledged writes may be lost: a person has accepted that."
+    why = (failure or first).why.rstrip(".")
+    return Occurrence(
+        id=make_id(kind, last.index, last.at_ms),
+        kind=kind,
+        severity=Severity.CRITICAL if failure else Severity.INFO,
+        member=new,
+        at=utc(last.at_ms),
+        summary=f"{kind} from {old} to {new}" if old and old != new else f"{kind}, {new} is the primary",
+        text=" ".join(filter(None, [why and f"{why}.", outage, loss])),
+        advice=advice,
+        previous_primary=old or None,
+        writes_stopped_seconds=None if before is None else round(before + seconds, 3),
+    )
+
+
+def _single(entry: HistoryEntry) -> Occurrence | None:
+    if entry.kind in _STEPS or entry.kind in _AS_ISSUES:
+        return None
+    event = Event(entry.kind)
+    severity = event.severity
+    if event is Event.HOOK:  # a refusal of `before_switchover` is shown to the person who asked
+        if not entry.why.startswith("after_") or entry.why.endswith(": exit status 0"):
+            return None
+        severity = Severity.WARNING
+    elif event is Event.FENCE_FROM_OUTSIDE and entry.why.startswith("not reached") and "hook" not in entry.detail:
+        severity = Severity.INFO  # usual for a lost host, and nothing depends on it
+    words = entry.kind.replace("-", " ")
+    summary = _SUMMARIES.get(event, "").format(member=entry.member)
+    is_in_detail = event in (Event.CHANGE_SETTINGS, Event.SET_MEMBER, Event.DRAIN)
+    details = [f"{name}: {value}" for name, value in entry.detail.items()] if is_in_detail else []
+    return Occurrence(
+        id=make_id(entry.kind, entry.index, entry.at_ms),
+        kind=entry.kind,
+        severity=severity,
+        member=(entry.before if event is Event.BEGIN_FAILOVER else entry.member) or None,
+        at=utc(entry.at_ms),
+        summary=summary or (f"{entry.member}: {words}" if entry.member else words),
+        text="; ".join(filter(None, [entry.why, *details])) or event.meaning,
+    )

@@ -1,0 +1,224 @@
+"""Decide when a receiver gets a message, and what is in it. The leader has one `Teller` for each receiver.
+
+Each event has a time at which it is due. When the first is due, the others that belong to the incident go with it."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftctl.cluster.events import Event, Severity
+from raftctl.cluster.facts import STALLED_SECONDS
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.state import HistoryEntry, MemberRole
+from raftctl.notifications import from_status as issues
+from raftctl.notifications.from_history import events_after
+from raftctl.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
+from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Problem
+from raftctl.status.model import ClusterStatus, Issue, IssueCode
+
+SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
+RETURN_SECONDS: Final = 60.0  # a member that answers again has this long to catch up, before it is told as it is
+STILL_SERVES_SECONDS: Final = 10.0  # so long, a primary that replicas still reach is no critical problem
+FULL_DISK_SECONDS: Final = STALLED_SECONDS + 1.0  # until then, the status counts on the member, and shows no risk
+SILENT_SECONDS_MIN: Final = 1.0  # a member that has reported since then was only slow to answer
+FLAPS_MAX: Final = 3  # a problem that has ended so often within FLAP_SECONDS must stay away for CALM_SECONDS
+FLAP_SECONDS: Final = 1800.0
+CALM_SECONDS: Final = 300.0
+REMINDER_MS: Final = 7 * 86_400_000
+ALONG_MS: Final = 120_000  # an event below a receiver's level belongs to no incident after this time
+_AGAIN_SECONDS: Final = 0.25
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Look:
+    """What the controller `me` sees at one moment. `now` is from a monotonic clock, `at_ms` from the wall clock.
+
+    `silent`: the seconds since each member's last report. `patience`: after so many, a member is told as lost.
+    `noticed`: see `events_after`."""
+
+    me: str
+    now: float
+    at_ms: int
+    status: ClusterStatus
+    history: Sequence[HistoryEntry] = ()
+    silent: Mapping[str, float] = dataclasses.field(default_factory=dict)
+    patience: float = BRIEF_SECONDS
+    noticed: Mapping[int, float] = dataclasses.field(default_factory=dict)
+
+    def wall_ms(self, then: float) -> int:
+        return self.at_ms - round((self.now - then) * 1000)
+
+
+class Flaps:
+    """Counts how often each problem has ended."""
+
+    def __init__(self) -> None:
+        self._ends: list[tuple[Key, float]] = []
+
+    def ended(self, key: Key, now: float) -> None:
+        self._ends = [*(end for end in self._ends if now - end[1] < FLAP_SECONDS), (key, now)]
+
+    def quiet_seconds(self, key: Key, now: float) -> float:
+        """Return how long the problem must stay away until it counts as ended."""
+        count = sum(other == key and now - at < FLAP_SECONDS for other, at in self._ends)
+        return CALM_SECONDS if count >= FLAPS_MAX else BRIEF_SECONDS
+
+
+class Teller:
+    """Call `step` when the cluster has news, and at `due_at`. `mark` says what has been told."""
+
+    def __init__(self, mark: Bookmark, level: Severity) -> None:
+        self.mark = mark
+        self.due_at = math.inf
+        self._level = level
+        self._flaps = Flaps()
+        self._seen: dict[Key, float] = {}  # since when each issue is there
+        self._gone: dict[Key, float] = {}  # since when each told problem is not
+        self._answers: dict[Key, float] = {}  # since when a lost member no longer has the issue that was told
+        self._waiting: dict[str, float] = {}  # since when each event of the history is known, by its id
+
+    def step(self, look: Look) -> Message | None:
+        """Return the message that is due. `look` must be from a leader with a quorum."""
+        now, found = look.now, issues.by_key(look.status)
+        told = {(problem.code, problem.member): problem for problem in self.mark.problems}
+        self._seen = {key: self._seen.get(key, now) for key in found}
+        self._seen |= {k: now - look.silent.get(k[1], 0.0) for k in found if k[0] == IssueCode.MEMBER_UNREACHABLE}
+        full = {member for code, member in found if code == IssueCode.DISK_FULL}
+        self._seen |= {k: now for k in found if k[0] == IssueCode.REPLICA_LAGGING and k[1] in full}  # a consequence
+        events = self._untold(look)
+        self._waiting = {event.id: self._waiting.get(event.id, now) for event in events}
+        is_critical = any(code in CRITICAL for code, _ in found)
+        is_failover = any(event.kind == FAILOVER for event in events)
+
+        ends = self._ends(told, found, look)
+        ending = {key for key, at in ends.items() if at <= now or (is_failover and key[0] in CRITICAL)}
+        lost = {member for code, member in told.keys() - ending if code in AWAY}
+        begins = self._begins([key for key in found if key not in told], lost, look)
+        reminded = [key for key in told if key in found and self._is_reminder_due(told[key], look)]
+        times = [*ends.values(), *begins.values(), *(self._due_at(event, lost, is_critical) for event in events)]
+        if not reminded and min(times, default=math.inf) > now:
+            self.due_at = min([*times, *([now + _AGAIN_SECONDS] if is_failover else [])], default=math.inf)
+            return None
+
+        beginning = [key for key, at in begins.items() if at <= now or _goes_along(key, look, events, is_critical)]
+        basis = look.status.cluster, look.status.incarnation, self.mark.serial
+        new = {key: Problem(*key, look.wall_ms(self._seen[key])) for key in beginning}
+        events += [issues.begun(found[key], look.status, new[key].since_ms, basis=basis) for key in beginning]
+        for key in reminded:
+            event = issues.begun(found[key], look.status, told[key].since_ms, basis=basis)
+            events.append(issues.still_there(event, (look.at_ms - told[key].since_ms) / 1000))
+        for key in sorted(ending):
+            at_ms = look.wall_ms(self._gone.get(key, now))
+            events.append(issues.ended(told.pop(key), look.status, at_ms, basis=basis))
+            self._flaps.ended(key, now)
+        message = self._message(events, look)
+        self.mark = Bookmark(
+            index=max(self.mark.index, look.history[-1].index if look.history else 0),
+            serial=self.mark.serial + (message is not None),
+            at_ms=look.at_ms,
+            problems=(*told.values(), *new.values()),
+        )
+        self.due_at = now + _AGAIN_SECONDS
+        return message
+
+    def _untold(self, look: Look) -> list[Occurrence]:
+        """Return the new events of the history.
+
+        No mark is stored for what is below the level, so the next leader finds that again. It must not go along with
+        a later incident: neither an old event, nor a switchover after which the primary has changed again."""
+        events = events_after(look.history, self.mark.index, look.noticed)
+        overtaken = [event for event in events if event.kind in (FAILOVER, SWITCHOVER)][:-1]
+        oldest, level = utc(look.at_ms - ALONG_MS), RANK[self._level]
+        return [e for e in events if RANK[e.severity] >= level or (e.at >= oldest and e not in overtaken)]
+
+    def _begins(self, keys: list[Key], lost: set[str], look: Look) -> dict[Key, float]:
+        """Return when each new issue is due. What follows from the loss or the drain of a member is left out."""
+        away = {member for code, member in self._seen if code in AWAY}
+        drained = {
+            row.name: row for row in look.status.members if row.drained_until and row.name != look.status.primary
+        }
+        is_short = any(row.role == MemberRole.DATA for row in drained.values())
+        is_short = is_short or any(code in RETURNING for code, _ in self._seen)
+        full_since = [self._seen[key] for key in keys if key[0] == IssueCode.DISK_FULL]
+        due = {}
+        for code, member in keys:
+            if code in RETURNING and member in drained:
+                continue
+            is_consequence = code in RETURNING and (member in lost or (member in away and code not in AWAY))
+            if code == IssueCode.MEMBER_UNREACHABLE:
+                due[code, member] = self._seen[code, member] + look.patience
+            elif _only_lacks_its_controller((code, member), look):
+                due[code, member] = self._seen[code, member] + STILL_SERVES_SECONDS
+            elif full_since and code in (IssueCode.DISK_FULL, IssueCode.ACKS_SHORT):
+                due[code, member] = min(full_since) + FULL_DISK_SECONDS
+            elif not is_consequence and not (code == IssueCode.SINGLE_POINT_OF_FAILURE and is_short):
+                seconds = BRIEF_SECONDS if code in URGENT else issues.TRANSIENT_SECONDS
+                due[code, member] = self._seen[code, member] + seconds
+        return due
+
+    def _ends(self, told: Mapping[Key, Problem], found: Mapping[Key, list[Issue]], look: Look) -> dict[Key, float]:
+        """Return when the end of each problem that seems to be over is due."""
+        now, away = look.now, {member for code, member in found if code in AWAY}
+        silent = {member for code, member in found if code == IssueCode.MEMBER_UNREACHABLE}
+        returning = {member for code, member in found if code in RETURNING}
+
+        def is_hidden(code: str, member: str) -> bool:
+            if code in CRITICAL and member != look.status.primary:
+                return False
+            return member in (silent if code in AWAY else away)
+
+        absent = [key for key in told if key not in found and not is_hidden(*key)]
+        late = [key for key in absent if key[0] in AWAY and key[1] in returning]
+        self._answers = {key: self._answers.get(key, now) for key in late}
+        self._gone = {key: self._gone.get(key, now) for key in absent if key not in late}
+        quiet = {key: self._flaps.quiet_seconds(key, now) for key in absent}
+        return {key: at + quiet[key] for key, at in self._gone.items()} | {
+            key: at + max(RETURN_SECONDS, quiet[key]) for key, at in self._answers.items()
+        }
+
+    def _due_at(self, event: Occurrence, lost: set[str], is_critical: bool) -> float:
+        if event.kind in (FAILOVER, SWITCHOVER):
+            seconds = SETTLE_SECONDS if is_critical else 0.0
+        elif event.severity is Severity.CRITICAL:
+            seconds = 0.0
+        else:
+            seconds = RETURN_SECONDS if event.member in lost else BRIEF_SECONDS
+        return self._waiting[event.id] + seconds
+
+    def _is_reminder_due(self, problem: Problem, look: Look) -> bool:
+        weeks_then = max(self.mark.at_ms - problem.since_ms, 0) // REMINDER_MS
+        return (look.at_ms - problem.since_ms) // REMINDER_MS > weeks_then
+
+    def _message(self, events: list[Occurrence], look: Look) -> Message | None:
+        """A message that is sent anyway also has the warnings and the changes of primary below the level."""
+        level = RANK[self._level]
+        if all(RANK[event.severity] < level for event in events):
+            return None
+        shown = [e for e in events if RANK[e.severity] >= min(level, RANK[Severity.WARNING]) or e.kind == SWITCHOVER]
+        return Message(tuple(sorted(shown, key=_order)), issues.situation(look.status, look.me))
+
+
+def _only_lacks_its_controller(key: Key, look: Look) -> bool:
+    """Whether the issue is an unreachable primary whose mysqld seems to work, as in a slow restart of a controller."""
+    sources = {row.mysql.replicating_from for row in look.status.members if row.mysql}
+    return key[0] == IssueCode.PRIMARY_UNREACHABLE and key[1] in sources
+
+
+def _goes_along(key: Key, look: Look, events: Sequence[Occurrence], is_critical: bool) -> bool:
+    """Whether an issue that is not due yet belongs in a message that is sent now."""
+    code, member = key
+    has_failed = any(event.kind == FAILOVER and event.previous_primary == member for event in events)
+    if code == IssueCode.MEMBER_UNREACHABLE:
+        return has_failed or look.silent.get(member, 0.0) >= SILENT_SECONDS_MIN
+    if code == IssueCode.NOT_IN_SYNC_SET:
+        return has_failed
+    if _only_lacks_its_controller(key, look):
+        return False
+    return code in URGENT or (code == IssueCode.HELD_BACK and is_critical)
+
+
+def _order(event: Occurrence) -> tuple[bool, bool, int, bool]:
+    return event.kind != FAILOVER, event.kind == Event.NOTIFY_FAILED, -RANK[event.severity], event.resolved

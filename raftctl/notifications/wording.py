@@ -1,0 +1,71 @@
+"""Write a message as a title and a body of plain text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from raftctl.cluster.events import Severity
+from raftctl.cluster.maintenance import utc
+from raftctl.notifications.model import TEST, Message, Occurrence, Situation, make_id
+
+TITLE_LENGTH_MAX: Final = 200
+LINE_LENGTH_MAX: Final = 500
+EVENTS_LENGTH_MAX: Final = 1400  # WeCom takes 2048 bytes in all
+
+
+def title(message: Message) -> str:
+    first = dict.fromkeys(event.summary for event in message.events[:2])
+    more = f" (+{len(message.events) - 2})" if len(message.events) > 2 else ""
+    label = (message.severity or "resolved").upper()
+    return _line(f"[{message.situation.cluster}] {label}: {'; '.join(first)}{more}", TITLE_LENGTH_MAX)
+
+
+def body(message: Message) -> str:
+    """Say what has happened, how things stand, and what to do."""
+    happened: list[str] = []
+    to_do: list[str] = []
+    for number, event in enumerate(message.events):
+        line = _line(f"- {event.summary}: {event.text}" if event.text else f"- {event.summary}")
+        advice = [_line(f"To do ({event.member or 'cluster'}): {event.advice}")] if event.advice else []
+        if sum(map(len, (*happened, *to_do, line, *advice))) > EVENTS_LENGTH_MAX:
+            happened.append(f"- and {len(message.events) - number} more: see `raftctl status` and `raftctl history`")
+            break
+        happened.append(line)
+        to_do += advice
+    signature = f"{message.events[0].at}, from {message.situation.reported_by}, id {message.id}"
+    now = [] if message.events[0].kind == TEST else [f"Now: {' '.join(_standing(message.situation))}"]
+    return "\n".join([*happened, "", *now, *to_do, signature])
+
+
+def trial(cluster: str, sender: str, at_ms: int) -> Message:
+    """Return the message of `raftctl notify test`."""
+    event = Occurrence(
+        id=make_id(TEST, cluster, sender, at_ms),
+        kind=TEST,
+        severity=Severity.INFO,
+        at=utc(at_ms),
+        summary=f"test message from {sender}",
+        text="somebody ran `raftctl notify test`. There is nothing to do",
+    )
+    return Message((event,), Situation(cluster=cluster, reported_by=sender))
+
+
+def _standing(situation: Situation) -> Iterator[str]:
+    primary, at_risk, tolerated = situation.primary, situation.transactions_at_risk, situation.failures_tolerated
+    if situation.accepts_writes is None:
+        yield f"{situation.reported_by} cannot tell whether {primary or 'a primary'} accepts writes."
+    else:
+        yield f"{primary} is the primary and accepts writes." if situation.accepts_writes else "Writes have stopped."
+    if at_risk is not None:
+        yield f"Transactions at risk if {primary} is lost: {at_risk}." if at_risk else "No transaction is at risk."
+    if tolerated == 0:
+        yield "One more failure can stop writes."
+    elif tolerated is not None:
+        yield f"The cluster tolerates {tolerated} more failure{'' if tolerated == 1 else 's'}."
+
+
+def _line(text: str, length_max: int = LINE_LENGTH_MAX) -> str:
+    """Servers and users write parts of the text. They cannot add lines, or a chat's markup such as `<!channel>`."""
+    text = " ".join("".join(c if c.isprintable() else " " for c in text).replace("<", "< ").split())
+    return text if len(text) <= length_max else f"{text[: length_max - 3]}..."

@@ -1,0 +1,1 @@
+"""What each controller decides about its own host, for both engines."""

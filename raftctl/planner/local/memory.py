@@ -1,0 +1,484 @@
+"""What one controller remembers about its mysqld between two observations.
+
+The caller passes each observation to `Memory.observed()`, which returns a plan and updates the report
+for the other controllers. The caller runs the plan's actions one by one. After each action, it calls
+`done()` or `failed()`. This module has no threads, connections or clock, so simulations can use it too."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.durability import can_commit
+from raftctl.cluster.facts import (
+    BROKEN_RELAY_LOG,
+    STALLED_SECONDS,
+    MemberReport,
+    MySQLFacts,
+    MySQLState,
+    PathFailure,
+    Stall,
+)
+from raftctl.cluster.fitness import Fitness
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.planner import rehearsal
+from raftctl.planner.engines import MysqldRules, rules_for
+from raftctl.planner.group.memory import GroupMemory
+from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicated
+from raftctl.planner.local.actions import (
+    GOALS,
+    Action,
+    CaughtUp,
+    CheckAccounts,
+    EnableWrites,
+    Fence,
+    FlushPendingAcks,
+    FreeGTIDs,
+    JoinGroup,
+    LeaveGroup,
+    Rebuild,
+    RepairAccounts,
+    StartApplier,
+)
+from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_leader
+from raftctl.planner.local.outside_acks import OutsideAcks
+from raftctl.planner.local.pace import RETRY_SECONDS, Pace
+from raftctl.planner.local.pacing import ActionBackoff, closes
+from raftctl.planner.local.proofs import Answer, Proofs
+from raftctl.planner.local.stalls import (
+    HANGING_SECONDS,
+    ApplierRetryBackoff,
+    JoinBackoff,
+    StalledCommits,
+    closed_primary,
+    stalled_applier,
+)
+from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.view import receives
+
+FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
+ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist
+TEST_SECONDS: Final = 3.0  # the shortest time between two empty transactions that test the commit
+REPAIR_SECONDS: Final = 5.0  # the same for repairs of accounts
+_SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
+
+
+class ProbeResult(msgspec.Struct, frozen=True):
+    """The result of one probe of mysqld. `session` increases with every new connection.
+
+    If the probe fails, `observation` is None and `state` is DOWN, UNRESPONSIVE or UNKNOWN.
+    Exception: after a timeout, `state` is None if it is too early to declare mysqld UNRESPONSIVE."""
+
+    session: int
+    observation: MySQLObservation | None = None
+    state: MySQLState | None = None
+    error: str = ""
+
+
+class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
+    """What the controller knows besides the result of probing mysqld.
+
+    The classes LocalContext and MySQLFacts explain most fields."""
+
+    confirmed: bool  # the controller has caught up with the leader. Read it before the probe, like the cluster state
+    lease_valid: bool = False
+    was_primary: bool = False  # the controller's last process ended as the primary's
+    incomplete: bool = False
+    unverified: bool = False
+    errant: GTIDSet = GTIDSet()
+    reports: Mapping[str, MemberReport] = {}
+    findings: Findings = Findings()
+    password_in_use: bool = True
+    disk_waits_seconds: float = 0.0
+    unanswered_seconds: float = 0.0
+    started_read_only: bool = False  # mysqld has started, but not answered yet
+    fitness: Fitness = Fitness()
+    rebuildable: bool = False
+    unsynced: bool = False
+    forgot: bool = False
+
+    killed: bool = False
+    rebuilding: bool = False
+    disk_full: str = ""
+    damage: str = ""
+    saved: str = ""
+    note: str = ""
+    stall: Stall | None = None
+    commit_is_slow: bool = False
+    failed_paths: dict[str, PathFailure] = {}
+
+
+class Memory:
+    """What a controller remembers about its mysqld. From this, it plans the next actions.
+
+    `report` is the latest report for the other members. Times are monotonic seconds.
+    Only tests pass `rules` to the constructor, to replace the planning logic."""
+
+    def __init__(
+        self,
+        me: str,
+        now: float,
+        *,
+        held: Held = Held(),  # noqa: B008 (frozen)
+        rules: Callable[[Engine], MysqldRules] = rules_for,
+    ) -> None:
+        self._me = me
+        self._rules = rules
+        self.proofs = Proofs()
+        self.report = MemberReport(member=me, seq=0, version=0, epoch=0)
+        self.failure = ""
+        self._not_rebuilt = ""  # why the last rebuild failed
+        self._lock_wait = False  # the last action timed out waiting for a lock
+        self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
+        self._is_starting = False
+        self._has_caught_up = False  # since the last probe
+        self._accounts_at = self._epoch_at = now
+        self._opened_at = self._tested_at = self._repaired_at = float("-inf")
+        self.high_water = HighWater(held)
+        self.went_backwards = ""  # how, at the last probe
+        self.moved_at = now  # when something last moved on this mysqld
+        self._executed = GTIDSet()
+        self._visited: set[object] = set()  # where it has been since its last transaction
+        self._twin = ""
+        self._replaces_relay_log = False
+        self._pace = Pace()
+        self._backoff = ActionBackoff()
+        self._planned: tuple[Action, ...] = ()
+        self._commits = StalledCommits()
+        self.outside_acks = OutsideAcks()
+        self._applier = stalled_applier()
+        self._closed = closed_primary()
+        self._applier_backoff = ApplierRetryBackoff()
+        self._join_backoff = JoinBackoff()
+        self._group = GroupMemory()
+
+    # --- observing -------------------------------------------------------------------------------------
+
+    def observed(self, state: ClusterState, probe: ProbeResult, known: Circumstances, now: float) -> LocalPlan:
+        """Record the result of a probe of mysqld, update `report`, and return what to do next.
+
+        The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
+        self.proofs = self.proofs.in_session(probe.session)
+        known = self._with_own_findings(state, probe, known, now)
+        # An fsync can fail while mysqld runs.
+        if self.went_backwards or (known.forgot and (self._has_caught_up or not self.report.forgot)):
+            self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
+        self._has_caught_up = False
+        if state.epoch != self.report.epoch:
+            self.failure = ""  # the failure is from an earlier epoch
+            self._epoch_at = now
+        seen, self._is_starting = probe.observation, known.started_read_only
+        if seen is not None and seen.channel is not None and seen.channel.applier_running and self.proofs.start_failed:
+            self.proofs = msgspec.structs.replace(self.proofs, start_failed=False)
+        if seen is not None:
+            seen = self.outside_acks.note(state, seen, known.reports, now)
+            probe = msgspec.structs.replace(probe, observation=seen)
+        for detector in (
+            self._commits,
+            self._closed,
+            self._applier,
+            self._applier_backoff,
+            self._join_backoff,
+        ):
+            detector.note(seen, now)
+        self._backoff.note(state.version, now)
+        if probe.state is MySQLState.DOWN or known.started_read_only:
+            self._group.mysqld_starts()
+        context = self._group.observed(state, seen, self._context(state, seen, known, now), now)
+        plan, rules = LocalPlan(note=probe.error), self._rules(state.engine)
+        if seen is not None:
+            self._may_commit = not seen.has_no_client_waiting
+            plan = rules.decide_local(state, self._me, seen, context)
+            plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
+            if known.was_primary and not known.confirmed and state.primary != self._me and seen.writable:
+                # `state` may be a snapshot from before this member's promotion. Lease and failsafe decide (R7, R14).
+                plan = LocalPlan(note="waits for the controllers' quorum")
+            applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
+            is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
+            if is_blocked and not any(map(closes, plan.actions)):
+                plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
+            plan = self._with_repair(state, plan, known, now)
+        elif probe.state is MySQLState.UNRESPONSIVE:
+            plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
+        if seen is not None and not plan.actions:
+            self._lock_wait = False  # no action needs the lock now
+        self._planned = plan.actions
+        self.report = self._make_report(state, probe, plan, context, known, now)
+        self._note_movement(seen, known, now)
+        return plan
+
+    def _with_own_findings(
+        self, state: ClusterState, probe: ProbeResult, known: Circumstances, now: float
+    ) -> Circumstances:
+        """Add to `known` whether mysqld has gone backwards (rule R16), and whether it has another member's identity."""
+        seen, self.went_backwards = probe.observation, ""
+        if known.incomplete or known.unverified:
+            self.high_water.replaced(state)
+        elif seen is not None and (known.confirmed or self.high_water.held != Held()):
+            # A first mark waits for a confirmed log: in a replayed one, past promotions would look new.
+            self.went_backwards = self.high_water.note(state, self._me, probe.session, seen, now)
+        own = known.failed_paths.get(self._me)
+        if not (own and own.lasts and own.code == BROKEN_RELAY_LOG):
+            self._replaces_relay_log = False
+        elif not self._replaces_relay_log and state.primary and receives(state, self.report):
+            # Only while it can catch up at once. Without a primary, its applier can still read the deleted files.
+            self._replaces_relay_log = True
+            self.high_water.lost_files()
+            self.went_backwards = own.text
+        if self.high_water.held.forgot and not known.forgot:
+            known = msgspec.structs.replace(known, forgot=True)
+        self._twin = rehearsal.twin(state, self._me, seen or self.report.observation, known.reports)
+        if self._twin:
+            known = msgspec.structs.replace(known, fitness=msgspec.structs.replace(known.fitness, unfit=self._twin))
+        return known
+
+    def _with_repair(self, state: ClusterState, plan: LocalPlan, known: Circumstances, now: float) -> LocalPlan:
+        if not known.confirmed or now - self._repaired_at < REPAIR_SECONDS or any(map(closes, plan.actions)):
+            return plan
+        repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
+        if repair is None or not self._backoff.is_due(repair, now, awaited=False):
+            return plan
+        # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
+        return msgspec.structs.replace(plan, actions=(repair, *plan.actions) if repair.own else (*plan.actions, repair))
+
+    def _note_movement(self, seen: MySQLObservation | None, known: Circumstances, now: float) -> None:
+        """One long transaction of the applier counts as movement, and so do the bytes of a CLONE. A circle does not."""
+        state = self.report.mysql.state if self.report.mysql else None
+        if seen is not None and seen.gtid_executed != self._executed:
+            self._executed, self._visited = seen.gtid_executed, set()
+        position = (self.report.epoch, state, known.note)
+        if state in _SETTLED:
+            self._visited &= {position}  # it has arrived, so its next fault begins a new way
+        is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned)
+        if position not in self._visited or (is_applying and not known.stall and self._me not in known.failed_paths):
+            self.moved_at = now
+        self._visited.add(position)
+
+    def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
+        """Return the action that stops an unresponsive local mysqld, or () to keep waiting.
+
+        With semi-sync, the action fences mysqld. With Group Replication, it kills mysqld, which then restarts."""
+        hangs = known.unanswered_seconds >= HANGING_SECONDS
+        if rules.needs_lease:
+            # Fencing may kill mysqld, and recovery is slow. So wait HANGING_SECONDS, unless others can commit.
+            # Never fence mysqld while it starts, because a long relay log can make every start slow.
+            is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)
+            replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
+            has_successor = state.is_failover_automatic and can_commit(state, replicas)
+            is_failed = self._me == state.primary and (has_successor or hangs)
+            return (Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
+        must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)
+        return (LeaveGroup(kill=True),) if known.confirmed and must_end else ()
+
+    def _context(
+        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> LocalContext:
+        before = self.report.mysql.observation if self.report.mysql is not None else None
+        group = seen.group if seen else None
+        return LocalContext(
+            confirmed=known.confirmed,
+            lease_valid=known.lease_valid,
+            proofs=self.proofs.in_epoch(state.epoch),
+            commits_stalled=self._commits.is_due(now),
+            stall=known.stall,
+            tests_commit=known.commit_is_slow and now - self._tested_at >= TEST_SECONDS,
+            replica_connected=self._commits.replica_connected,
+            outside_acks=self.outside_acks.extra,
+            outsiders_in_the_way=self.outside_acks.in_the_way,
+            held_up=self._lock_wait or self._applier.is_due(now),
+            retry_applier=self._applier_backoff.is_over(now),
+            stays_closed=self._closed.is_due(now),
+            just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
+            was_super_read_only=before is None or before.super_read_only,
+            may_join=self._join_backoff.is_over(now),
+            accounts_due=now - self._accounts_at >= ACCOUNTS_SECONDS,
+            incomplete=known.incomplete,
+            unverified=known.unverified,
+            errant=known.errant | known.findings.harmless,
+            disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
+            password_in_use=known.password_in_use,
+            unfit=bool(known.fitness.unfit),
+            rebuildable=known.rebuildable,
+            epoch_seconds=now - self._epoch_at,
+            unsynced=known.unsynced,
+            forgot=known.forgot,
+            lost=self.high_water.held.lost,
+            has_given_up=bool(self.high_water.held.given_up - known.findings.harmless),
+            has_twin=bool(self._twin),
+            needs_purged=bool(
+                seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
+            ),
+            is_hard_to_reach=group is not None
+            and any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me)),
+        )
+
+    def _make_report(
+        self,
+        state: ClusterState,
+        probe: ProbeResult,
+        plan: LocalPlan,
+        context: LocalContext,
+        known: Circumstances,
+        now: float,
+    ) -> MemberReport:
+        seen = probe.observation
+        rules = self._rules(state.engine)
+        fenced = rules.promised_epoch(state, self._me, seen, context) if seen else 0
+        return MemberReport(
+            member=self._me,
+            seq=0,
+            version=state.version,
+            epoch=state.epoch,
+            fenced_epoch=fenced,
+            holds=seen.holds if seen and fenced and not known.incomplete else GTIDSet(),
+            locked=(context.proofs.locked or ()) if state.primary == self._me else (),
+            source_acks=rules.proven_acks(state, self._me, seen, context) if seen else None,
+            killed=known.killed,
+            has_outside_acks=self.outside_acks.are_about(now),
+            mysql=self._facts(state, probe, plan, known),
+            note=self._note(plan, known),
+            fitness=known.fitness,
+            unsynced=known.unsynced,
+            forgot=known.forgot,
+            lost=self.high_water.held.lost,
+            failed_paths=known.failed_paths,
+        )
+
+    def _note(self, plan: LocalPlan, known: Circumstances) -> str:
+        if known.rebuilding and known.note and self._not_rebuilt:
+            return f"{known.note}; the last attempt failed: {self._not_rebuilt}"
+        return self._error(plan) or known.note or plan.note
+
+    def _facts(self, state: ClusterState, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> MySQLFacts:
+        seen, before = probe.observation, self.report.mysql
+        last = seen or (before.observation if before else None)
+        if known.rebuilding:
+            return MySQLFacts(MySQLState.REBUILDING, last, errant=plan.errant, incomplete=True)
+        if seen is None:
+            word = probe.state or (before.state if before else MySQLState.UNKNOWN)
+            facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
+            # These belong to `last`.
+            return msgspec.structs.replace(
+                facts, harmless=self.report.harmless, unreplicated=self._unreplicated(state, last, known)
+            )
+        errant = known.errant if state.primary != self._me else GTIDSet()
+        unrepaired = errant_for_old_leader(state, self._me, known.findings.harmless, known.reports)
+        return MySQLFacts(
+            self._rules(state.engine).describe(state, self._me, seen),
+            seen,
+            errant=((plan.errant | (errant & seen.gtid_executed)) - known.findings.harmless) | unrepaired,
+            harmless=known.findings.harmless,
+            error=self._error(plan) or self._group.error,
+            disk_waits_seconds=known.disk_waits_seconds,
+            disk_full=known.disk_full,
+            damage=known.damage,
+            needs_rebuild=plan.needs_rebuild,
+            incomplete=known.incomplete,
+            saved=known.saved,
+            commits_wait_seconds=self._commits.seconds,
+            keeps_failing=bool(self._backoff.trouble(plan.note)),
+            unreplicated=self._unreplicated(state, seen, known),
+            stall=known.stall,
+        )
+
+    def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
+        if seen is None or seen.group is not None or self._me != (state.primary or state.previous_primary):
+            return GTIDSet()  # a MySQL group refuses SET GLOBAL gtid_purged
+        return unreplicated(state, self._me, seen, known.reports) - known.findings.harmless
+
+    def _error(self, plan: LocalPlan) -> str:
+        waits = any(isinstance(action, Rebuild) for action in plan.actions)  # a failed rebuild may wait for an operator
+        return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if waits else "")
+
+    def rest_seconds(self, state: ClusterState, now: float) -> float:
+        """Return the seconds until the next probe, if nothing triggers an earlier one."""
+        mysql = self.report.mysql.state if self.report.mysql is not None else None
+        group = seen.group if (seen := self.report.observation) else None
+        elects = group is not None and group.is_electing  # applications follow only when a probe finds the winner
+        settled = mysql in _SETTLED and not self._is_awaited(state) and not elects
+        rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
+        # With a short election timeout, a frozen mysqld must be noticed sooner, too.
+        return RETRY_SECONDS if self.failure else min(rest, state.settings.election_timeout / 2)
+
+    def _is_awaited(self, state: ClusterState) -> bool:
+        """Whether a change of primary waits for this mysqld."""
+        match state.phase:
+            case Phase.STEADY | Phase.UNINITIALIZED:
+                return False
+            case Phase.PREPARING:
+                return self._me in state.early
+            case Phase.SWITCHOVER:
+                return self._me in (state.previous_primary, state.target)
+            case Phase.PROMOTING:
+                return self._me == state.primary
+            case Phase.FAILOVER:
+                return True
+
+    # --- acting ----------------------------------------------------------------------------------------
+
+    def is_due(self, action: Action, state: ClusterState, now: float) -> bool:
+        """Whether `action` may start now. If not, it has repeated without progress, and the rest of its plan waits."""
+        mysql = self.report.mysql
+        seen = mysql.observation if mysql and mysql.state is not MySQLState.UNRESPONSIVE else None
+        if isinstance(action, Fence) and (seen is None or not seen.is_read_only):
+            return True
+        is_closed_primary = state.primary == self._me and not (seen and seen.writable)
+        behind = self._planned[self._planned.index(action) + 1 :] if action in self._planned else ()
+        is_missed = self.report.forgot and self._me in state.sync_set  # after a blackout, writes wait for this member
+        awaited = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
+        return self._backoff.is_due(action, now, awaited=awaited)
+
+    def begins(self, action: Action, now: float) -> None:
+        """Record that `action` starts now."""
+        self._backoff.begins(action, now)
+        self.high_water.begins(action)
+        if isinstance(action, FlushPendingAcks):
+            self._tested_at = now
+        if isinstance(action, RepairAccounts):
+            self._repaired_at = now
+        if isinstance(action, StartApplier):
+            self._applier_backoff.tried(now)
+        if isinstance(action, JoinGroup):
+            self._join_backoff.tried(now)
+        if isinstance(action, CheckAccounts):
+            self._accounts_at = now
+        if isinstance(action, EnableWrites):
+            self._may_commit = True
+
+    def done(self, action: Action, epoch: int, now: float, answer: Answer = None) -> None:
+        """Record that `action` succeeded. `epoch`: the value of `state.epoch` when it was planned."""
+        self.failure, self._lock_wait = "", False
+        self._backoff.ends(action, None)
+        self.proofs = self.proofs.done(action, epoch, answer)
+        self._group.done(action)
+        if isinstance(action, CaughtUp):
+            self._has_caught_up = True
+            self.high_water.caught_up()
+        if isinstance(action, FlushPendingAcks):
+            self._commits.acks_flushed(now)
+        if isinstance(action, EnableWrites):
+            self._opened_at = now
+
+    def failed(self, action: Action, error: str, *, lock_wait: bool = False) -> None:
+        """Record that `action` failed. `lock_wait`: it timed out waiting for a lock."""
+        self.failure, self._lock_wait = f"cannot {GOALS[type(action)]}: {error}", lock_wait
+        self._backoff.ends(action, self.failure)
+        self.proofs = self.proofs.failed(action)
+        self._group.failed(action, error)
+
+    def accounts_changed(self) -> None:
+        """Let the next plan create the replication accounts again.
+
+        Call this when an account is missing or the passwords change."""
+        self.proofs = msgspec.structs.replace(self.proofs, accounts=None)
+
+    def rebuilt(self, failure: str) -> None:
+        """Record the end of a CLONE, and forget what was verified about the old data.
+
+        `failure`: why the CLONE failed, "" if it succeeded."""
+        self.failure = self._not_rebuilt = failure
+        self.proofs = Proofs(session=self.proofs.session)

@@ -1,0 +1,166 @@
+"""Slow down what repeats without progress: a controller's actions, and the leader's lockouts of one replica."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Final
+
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.pace import RETRY_SECONDS
+
+FREE_TRIES: Final = 3  # so many attempts follow each other without a pause
+REPORTED_TRIES: Final = 5  # an action that has succeeded this often in a row has no lasting effect
+PAUSE_SHARE: Final = 0.25  # of the time since the first attempt. So a short fault causes only a short delay
+PAUSE_SECONDS_MAX: Final = 10.0
+SETTLED_SECONDS: Final = 3.0  # an action that is not needed again within this time has reached its goal
+
+STAYED_SECONDS: Final = 30.0  # a replica that is locked out sooner after its admission is flapping
+READMISSION_SECONDS: Final = 5.0  # doubles with each further lockout
+READMISSION_SECONDS_MAX: Final = 900.0
+
+# These wait for something else, so they repeat although nothing is wrong.
+_WAITING: Final = (
+    do.WaitApplied,
+    do.FreeApplier,
+    do.FreeAccounts,
+    do.FreeWriters,
+    do.EndQueries,
+    do.FlushPendingAcks,
+    do.DisconnectReaders,
+    do.EndTransactions,
+    do.UnlockAccounts,
+    do.RepairAccounts,
+)
+_CLOSING: Final = (
+    do.Fence,
+    do.StopReceiver,
+    do.StopWriting,
+    do.RaiseAcks,
+    do.LockAccounts,
+    do.LeaveGroup,
+    do.HoldWrites,
+)
+# Clients wait for these.
+_URGENT: Final = (do.BecomeSource, do.ForceGroup)
+
+
+def closes(action: do.Action) -> bool:
+    """Whether `action` restricts mysqld, so that safety depends on it."""
+    return isinstance(action, _CLOSING) or (isinstance(action, do.KeepSettings) and not action.persisted)
+
+
+@dataclasses.dataclass
+class _Streak:
+    action: do.Action
+    since: float
+    began: float  # the last attempt
+    ended: float | None = None  # the first observation after it
+    tries: int = 1
+    error: str | None = None
+
+    @property
+    def pause(self) -> float:
+        if self.tries < FREE_TRIES:
+            return 0.0
+        return min(max(RETRY_SECONDS, PAUSE_SHARE * (self.began - self.since)), PAUSE_SECONDS_MAX)
+
+    def is_over(self, now: float) -> bool:
+        return self.ended is not None and now - max(self.ended, self.began + self.pause) > SETTLED_SECONDS
+
+
+class ActionBackoff:
+    """Notices actions that are needed again and again, because they fail or because their effect does not last."""
+
+    def __init__(self) -> None:
+        self._version = 0
+        self._streaks: list[_Streak] = []
+
+    def note(self, version: int, now: float) -> None:
+        """Call this after each observation. A new `version` of the cluster state ends all pauses."""
+        self._streaks = [s for s in self._streaks if version == self._version and not s.is_over(now)]
+        self._version = version
+        for streak in self._streaks:
+            streak.ended = now if streak.ended is None else streak.ended
+
+    def _find(self, action: do.Action) -> _Streak | None:
+        return next((streak for streak in self._streaks if streak.action == action), None)
+
+    def is_due(self, action: do.Action, now: float, *, awaited: bool) -> bool:
+        """Whether `action` may run now. `awaited`: writes or a closing action wait for it, so every pause is short."""
+        streak = self._find(action)
+        if streak is None or isinstance(action, do.RaiseAcks):  # until then, an outsider's acknowledgement counts
+            return True
+        # Memory never delays the fence of a writable server. That of a read-only one can wait.
+        is_urgent = awaited or isinstance(action, _URGENT) or (closes(action) and not isinstance(action, do.Fence))
+        return now - streak.began >= (min(streak.pause, RETRY_SECONDS) if is_urgent else streak.pause)
+
+    def begins(self, action: do.Action, now: float) -> None:
+        if streak := self._find(action):
+            streak.began, streak.ended, streak.tries = now, None, streak.tries + 1
+        else:
+            self._streaks.append(_Streak(action, since=now, began=now))
+
+    def ends(self, action: do.Action, error: str | None) -> None:
+        if streak := self._find(action):
+            if error is None and (streak.error is not None or isinstance(action, _WAITING)):
+                self._streaks.remove(streak)
+            streak.error = error
+        if error is None and isinstance(action, do.RaiseAcks):
+            # Each time an outsider reconnects, the number goes up and later down again. Both have had their effect.
+            changes_acks = (do.RaiseAcks, do.BecomeSource)
+            self._streaks = [s for s in self._streaks if s.error or not isinstance(s.action, changes_acks)]
+
+    def trouble(self, note: str) -> str:
+        """Describe the action that has repeated most often, "" if none repeats.
+
+        `note` is the plan's note. It has the cause if an action succeeds and a thread then stops again."""
+        lasting = [s for s in self._streaks if s.tries >= (FREE_TRIES if s.error else REPORTED_TRIES)]
+        streak = max(lasting, key=lambda s: (s.error is not None, s.tries), default=None)
+        if streak is None:
+            return ""
+        if streak.error is not None:
+            return f"{streak.error} ({streak.tries} attempts)"
+        text = f"had to {do.GOALS[type(streak.action)]} {streak.tries} times in a row"
+        return f"{text}: {note}" if note else text
+
+
+@dataclasses.dataclass
+class _Flapping:
+    lockouts: int = 0
+    admitted_at: float = float("-inf")
+    rests_until: float = float("-inf")
+
+
+class ReadmissionBackoff:
+    """Decides how long a replica stays locked out if it fails again soon after each admission.
+
+    Each such cycle can hold up commits, and adds up to six entries to the history."""
+
+    def __init__(self) -> None:
+        self._epoch = 0
+        self._members: dict[str, _Flapping] = {}
+
+    def _of(self, member: str, epoch: int) -> _Flapping:
+        if epoch != self._epoch:
+            self._epoch, self._members = epoch, {}
+        return self._members.setdefault(member, _Flapping())
+
+    def number(self, member: str, epoch: int, now: float) -> int:
+        """Return how many lockouts in a row a lockout at this time would make."""
+        known = self._of(member, epoch)
+        return known.lockouts + 1 if now - known.admitted_at < STAYED_SECONDS else 1
+
+    def locked_out(self, member: str, epoch: int, now: float) -> None:
+        known = self._of(member, epoch)
+        known.lockouts = self.number(member, epoch, now)
+        if (further := known.lockouts - FREE_TRIES) > 0:
+            known.rests_until = now + min(READMISSION_SECONDS * 2 ** min(further - 1, 16), READMISSION_SECONDS_MAX)
+
+    def admitted(self, member: str, epoch: int, now: float) -> None:
+        known = self._of(member, epoch)
+        known.admitted_at = known.rests_until = now
+
+    def resting(self, epoch: int, now: float) -> dict[str, int]:
+        """Return the members that should not be admitted yet, each with its number of lockouts in a row."""
+        members = self._members if epoch == self._epoch else {}
+        return {member: known.lockouts for member, known in members.items() if now < known.rests_until}

@@ -1,0 +1,1 @@
+"""The status of a cluster, and its problems. No I/O."""

@@ -1,0 +1,505 @@
+"""Build the status of a cluster from the answers of its members.
+
+The caller collects the answers. Cluster-wide fields come from the answer with the newest Raft state.
+A member's fields come from its own answer, and are None if the member did not answer.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping
+
+import msgspec
+
+from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState, Outlook
+from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.maintenance import NO_END, utc
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
+from raftctl.status.fitness_issues import data_issues, fitness_issues, forgetting_issues, notices, path_issues
+from raftctl.status.issues import APPLIER_STOPPED, NOT_ASKED, find_issues
+from raftctl.status.model import (
+    MULTI_PRIMARY,
+    SINGLE_PRIMARY,
+    AtRisk,
+    ClusterStatus,
+    Durability,
+    GroupRow,
+    Health,
+    Issue,
+    IssueCode,
+    MemberRow,
+    MySQLRow,
+    PauseInfo,
+    Quorum,
+    RaftRow,
+)
+from raftctl.status.outsiders import find_outsiders, outsider_issues
+from raftctl.status.vip_status import vip_issues, vip_row
+
+
+class DirectAnswer(msgspec.Struct, frozen=True):
+    """The answer of a mysqld whose controller did not answer.
+
+    `error` is the controller's error."""
+
+    mysql: MySQLFacts
+    error: str
+
+
+Answer = MemberFacts | DirectAnswer | str  # str: one line that says why nothing answered
+# `planner.fault_tolerance.outlook_of_answers`, which this package must not import
+Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], Outlook]
+
+# In these states the last observation is no longer valid.
+_UNSEEN = frozenset({MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UNKNOWN})
+
+
+@dataclasses.dataclass(frozen=True)
+class Evidence:
+    """The members' answers, and what follows from them: state, leader and quorum."""
+
+    members: Mapping[str, Member]
+    answers: Mapping[str, Answer]
+    facts: Mapping[str, MemberFacts]
+    newest: MemberFacts | None
+    leader: str | None
+    term: int | None
+    quorum: Quorum
+
+    @property
+    def state(self) -> ClusterState | None:
+        return self.newest.state if self.newest else None
+
+    def observation(self, name: str) -> MySQLObservation | None:
+        """Return the last observation of a mysqld that still answers, else None."""
+        mysql = self.mysql(name)
+        return mysql.observation if mysql is not None and mysql.state not in _UNSEEN else None
+
+    def mysql(self, name: str) -> MySQLFacts | None:
+        answer = self.answers.get(name)
+        if isinstance(answer, MemberFacts):
+            return answer.report.mysql
+        return answer.mysql if isinstance(answer, DirectAnswer) else None
+
+
+def build_status(
+    *,
+    members: Mapping[str, Member],
+    answers: Mapping[str, Answer],
+    foresee: Foresee,
+    now_via: Mapping[str, str] | None = None,
+    cluster: str = "",
+) -> ClusterStatus:
+    """Build the status from one round of answers.
+
+    `members`: the members known to the caller, from its inventory or its own state.
+    `answers`: each member's answer, or an error in one line.
+    `foresee`: asks the planner about the next faults. It is not called if the leader's answer says that all is well.
+    `now_via`: how each member was reached, if not through the API.
+    `cluster`: the name to show if no member reports one.
+    """
+    evidence = gather_evidence(members, answers)
+    state = evidence.state
+    rows = tuple(_member_row(evidence, name, now_via or {}) for name in sorted(evidence.members))
+    found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
+    outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
+    found += (*vip_issues(state, evidence.facts), *data_issues(state, evidence.facts))
+    found = tuple(sorted((*found, *path_issues(state, evidence.facts)), key=lambda issue: not issue.code.critical))
+    issues = _two_branches(evidence) + found + tuple(fitness_issues(evidence.facts))
+    issues += tuple(forgetting_issues(state, evidence.facts))
+    issues += outsider_issues(state, outsiders) + _failing_actions(evidence) + _held_back(evidence)
+    outlook = _outlook(evidence, foresee, is_calm=not issues)
+    issues += _single_points(outlook, issues)
+    return ClusterStatus(
+        cluster=(state.cluster if state else "") or cluster,
+        engine=state.engine if state else None,
+        incarnation=state.incarnation if state else None,
+        epoch=state.epoch if state else None,
+        term=evidence.term,
+        leader=evidence.leader,
+        primary=(state.primary or None) if state else None,
+        paused=state.paused is not None if state else None,
+        phase=state.phase if state else None,
+        quorum=evidence.quorum,
+        durability=_durability(state),
+        health=judge(issues, rows),
+        issues=issues,
+        members=rows,
+        pause=_pause(state),
+        failures_tolerated=outlook.failures_tolerated,
+        at_risk=_at_risk(evidence, outlook),
+        cluster_version=state.cluster_version if state else None,
+        outsiders=outsiders,
+        notices=notices(evidence.facts),
+        failover_automatic=state.settings.failover_automatic if state else None,
+        group_mode=_group_mode(evidence),
+        vip=vip_row(state, evidence.facts),
+    )
+
+
+def _line(state: ClusterState) -> tuple[int, str]:
+    return state.incarnation, state.branch
+
+
+def _two_branches(evidence: Evidence) -> tuple[Issue, ...]:
+    """Report an issue if `force-members` was run on several sides of a network partition."""
+    if evidence.state is None:
+        return ()
+    branches: dict[str, list[str]] = {}
+    for name, facts in sorted(evidence.facts.items()):
+        if facts.state.incarnation == evidence.state.incarnation and facts.state.branch:
+            branches.setdefault(facts.state.branch, []).append(name)
+    if len(branches) < 2:
+        return ()
+    sides = "; ".join(f"{', '.join(names)} in branch {branch}" for branch, names in branches.items())
+    text = (
+        f"separate runs of `force-members` have split the cluster: {sides}. Each side might accept writes. "
+        "Choose one side, and run `raftctl force-members NAME... --fence` with the names of its members"
+    )
+    return (Issue(IssueCode.TWO_BRANCHES, None, text),)
+
+
+def _failing_actions(evidence: Evidence) -> tuple[Issue, ...]:
+    """Report what the controller of a working primary tries in vain. In other states, another issue has the error."""
+    found = {name: evidence.mysql(name) for name in sorted(evidence.facts)}
+    return tuple(
+        Issue(IssueCode.ACTION_FAILING, name, f"the controller does not succeed: {mysql.error}")
+        for name, mysql in found.items()
+        if mysql is not None and mysql.state is MySQLState.PRIMARY and mysql.keeps_failing
+    )
+
+
+def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
+    leader = evidence.facts.get(evidence.leader or "")
+    texts = leader.held_back if leader is not None else ()
+    return tuple(Issue(IssueCode.HELD_BACK, None, f"a failover or another change must wait: {text}") for text in texts)
+
+
+def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
+    """Return the cluster's health. The worst issue decides.
+
+    The issue QUORUM_UNKNOWN counts as critical if `rows` shows no writable mysqld."""
+    unknown = any(issue.code is IssueCode.QUORUM_UNKNOWN for issue in issues)
+    if unknown and not any(row.mysql is not None and row.mysql.writable for row in rows):
+        return Health.CRITICAL
+    if any(issue.code.critical for issue in issues):
+        return Health.CRITICAL
+    return Health.DEGRADED if issues else Health.OK
+
+
+def gather_evidence(members: Mapping[str, Member], answers: Mapping[str, Answer]) -> Evidence:
+    """Find the newest cluster state, the leader and the quorum in the members' answers."""
+    facts = {name: answer for name, answer in answers.items() if isinstance(answer, MemberFacts)}
+    newest = max(facts.values(), key=lambda f: (f.state.incarnation, f.raft.term, f.raft.applied_index), default=None)
+    state = newest.state if newest else None
+    everyone = {**members, **(state.members if state else {})}
+    configured = newest.raft.voters if newest else ()
+    voters = frozenset(configured or (state.members if state and state.members else members))
+    # Members of an earlier incarnation or another branch do not count: `force-members` excluded them.
+    peers = {n: f for n, f in facts.items() if newest and _line(f.state) == _line(newest.state)}
+    leader, live = _find_leader(peers, voters)
+    heard = set(facts) & voters
+    if leader is not None and live:
+        heard |= {leader, *(peers[leader].connected if leader in peers else ())} & voters
+    required = len(voters) // 2 + 1
+    return Evidence(
+        members=everyone,
+        answers=answers,
+        facts=facts,
+        newest=newest,
+        leader=leader,
+        term=max((f.raft.term for f in peers.values()), default=None),
+        quorum=Quorum(
+            voters=len(voters),
+            required=required,
+            reachable=len(heard),
+            ok=live and len(heard) >= required,
+        ),
+    )
+
+
+def _find_leader(peers: Mapping[str, MemberFacts], voters: frozenset[str]) -> tuple[str | None, bool]:
+    """Return the leader of the highest term, and whether it has contact with a majority.
+
+    Use the leader's own answer. If the leader did not answer, count the followers that name it as their leader."""
+    term = max((f.raft.term for f in peers.values()), default=0)
+    current = {name: f for name, f in peers.items() if f.raft.term == term}
+    for name, facts in current.items():
+        if facts.raft.state == "leader":
+            age = facts.quorum_contact_seconds
+            return name, age is not None and age < contact_limit(facts.state)
+    named = {f.raft.leader for f in current.values() if f.raft.leader}
+    if len(named) != 1:
+        return None, False
+    (leader,) = named
+    followers = {name for name, f in current.items() if hears_leader(f)} & voters
+    return leader, len({leader, *followers} & voters) >= len(voters) // 2 + 1
+
+
+def contact_limit(state: ClusterState) -> float:
+    """A controller counts as disconnected after this many seconds without contact."""
+    return 2 * state.settings.election_timeout
+
+
+def hears_leader(facts: MemberFacts) -> bool:
+    """Whether the member is a Raft follower that is in contact with a leader.
+
+    It is enough that the follower names a leader. Without contact, it would forget the leader after a timeout."""
+    return facts.raft.state == "follower" and bool(facts.raft.leader)
+
+
+# --- one member -------------------------------------------------------------------------------------
+
+
+def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> MemberRow:
+    member, answer, state = evidence.members[name], evidence.answers.get(name, ""), evidence.state
+    usual_way = "api" if isinstance(answer, MemberFacts) else "direct"
+    row = MemberRow(
+        name=name,
+        role=member.role,
+        address=member.raft,
+        api=member.api,
+        via=None if isinstance(answer, str) else now_via.get(name, usual_way),
+        raft=RaftRow(),
+        mysql=None if member.role is MemberRole.WITNESS else _mysql_row(evidence, name, member),
+        in_sync_set=name in state.sync_set if state else None,
+        vote=_vote(evidence, name),
+        zone=member.zone,
+        priority=member.priority,
+    )
+    if drain := state.drains.get(name) if state else None:
+        until = utc(drain.until_ms) if drain.until_ms else NO_END
+        row = msgspec.structs.replace(row, drained_until=until, drain_reason=drain.reason)
+    if not isinstance(answer, MemberFacts):
+        return row
+    raft = answer.raft
+    return msgspec.structs.replace(
+        row,
+        raft=RaftRow(raft.state, raft.term, raft.commit_index, raft.applied_index, raft.log_index),
+        mysql=row.mysql and msgspec.structs.replace(row.mysql, kept=answer.kept, still_seconds=answer.still_seconds),
+        lease_seconds=answer.report.lease_seconds,
+        note=answer.report.note or None,
+        raftctl_version=answer.version,
+        certificate_days_left=answer.certificate.days_left if answer.certificate else None,
+        authority_days_left=answer.certificate.authority_days_left if answer.certificate else None,
+    )
+
+
+def _vote(evidence: Evidence, name: str) -> str | None:
+    """Return the member's place in Raft: "voter", "learner" or "none". None if unknown."""
+    newest = evidence.newest
+    if newest is None or not newest.raft.voters:
+        return None
+    return "voter" if name in newest.raft.voters else "learner" if name in newest.raft.learners else "none"
+
+
+def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
+    mysql = evidence.mysql(name)
+    row = MySQLRow(address=member.mysql or "")
+    if mysql is None:
+        known = name in evidence.facts
+        return msgspec.structs.replace(row, state=MySQLState.UNKNOWN) if known else row
+    row = msgspec.structs.replace(
+        row,
+        state=mysql.state,
+        writable=False if mysql.state is MySQLState.DOWN else None,
+        error=mysql.error or None,
+        errant=str(mysql.errant_writes),
+        disk_waits_seconds=mysql.disk_waits_seconds,
+        commits_wait_seconds=mysql.commits_wait_seconds or None,
+        disk_full=mysql.disk_full,
+        damage=mysql.damage,
+        saved=mysql.saved,
+    )
+    seen = mysql.observation
+    if seen is None:
+        return row
+    row = msgspec.structs.replace(  # these fields stay valid for a stopped mysqld
+        row,
+        version=seen.version,
+        gtid_executed=str(seen.gtid_executed),
+        gtid_received=str(seen.gtid_received),
+    )
+    return row if mysql.state in _UNSEEN else _living_row(evidence, name, row, seen)
+
+
+def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObservation) -> MySQLRow:
+    row = msgspec.structs.replace(
+        row,
+        connections=seen.connections,
+        connections_max=seen.connections_max or None,
+        restart_pending=seen.restart_pending,
+        error=row.error or _group_error(seen),
+    )
+    primary = evidence.state.primary if evidence.state else ""
+    if seen.group is not None and seen.group.members:
+        return _group_row(evidence, name, row, seen, seen.group)
+    if name == primary or (seen.writable and not primary):
+        return msgspec.structs.replace(
+            row,
+            writable=seen.writable,
+            semi_sync=seen.semi_sync.source_enabled and seen.semi_sync.source_status,
+            acknowledging_replicas=seen.semi_sync.clients,
+            waiting_commits=seen.semi_sync.wait_sessions,
+        )
+    channel, ahead = seen.channel, evidence.observation(primary)
+    if channel is not None and channel.receiver is ReceiverState.ON:
+        source, lag = _name_of(evidence, channel.source, channel.source_uuid), channel.apply_lag_seconds
+    else:
+        source, lag = None, None
+    return msgspec.structs.replace(
+        row,
+        writable=seen.writable,
+        semi_sync=seen.semi_sync.replica_status,
+        replicating_from=source,
+        lag_seconds=lag,
+        delay_seconds=seen.by_hand.delay_seconds or None,
+        error=row.error or _channel_error(seen),
+        gtid_gap=(ahead.gtid_executed - seen.gtid_executed).count() if ahead else None,
+        receive_gap=(ahead.gtid_executed - seen.holds).count() if ahead else None,
+    )
+
+
+def _group_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObservation, group: GroupView) -> MySQLRow:
+    """Return `row` with the Group Replication fields filled in."""
+    shown = GroupRow(
+        view=group.view_id,
+        state=group.state,
+        role="primary" if group.is_primary else "secondary",
+        reachable=group.reachable,
+        members=len(group.members),
+        certifier_queue=group.certifier_queue,
+        applier_queue=group.applier_queue,
+        conflicts=group.conflicts,
+    )
+    row = msgspec.structs.replace(row, writable=seen.writable and group.has_majority, group=shown)
+    chosen = evidence.state.primary if evidence.state and group.has_several_primaries else ""
+    if group.primary is None or (group.is_primary and chosen in ("", name)):
+        return row
+    source = chosen or _name_of(evidence, group.primary.address, group.primary.server_uuid)
+    ahead = evidence.observation(source)
+    return msgspec.structs.replace(
+        row,
+        replicating_from=source if group.has_majority else None,
+        lag_seconds=group.apply_lag_seconds if group.has_majority else None,
+        gtid_gap=(ahead.gtid_executed - seen.gtid_executed).count() if ahead else None,
+        receive_gap=(ahead.gtid_executed - seen.holds).count() if ahead else None,
+    )
+
+
+def _name_of(evidence: Evidence, address: str, server_uuid: str) -> str:
+    """Return the member that a mysqld belongs to, else its address."""
+    for name, member in evidence.members.items():
+        seen = evidence.observation(name)
+        if member.mysql == address or (seen is not None and seen.server_uuid == server_uuid):
+            return name
+    return address
+
+
+def _group_error(seen: MySQLObservation) -> str | None:
+    codes = seen.group.applier_errors if seen.group is not None and seen.group.state is not GroupState.ONLINE else ()
+    return f"the group's applier has stopped with MySQL error {', '.join(map(str, codes))}" if codes else None
+
+
+def _channel_error(seen: MySQLObservation) -> str | None:
+    channel = seen.channel
+    if channel is None:
+        return None
+    if channel.applier_error:
+        return f"applier: {channel.applier_error}"
+    if not channel.applier_running:
+        return APPLIER_STOPPED
+    # Keep only REASON from MySQL's "Error reconnecting to source 'u@h:p'. This was attempt 1/9, ... Message: REASON".
+    message = channel.receiver_error.rpartition(" Message: ")[2]
+    return f"receiver: {message}" if message else None
+
+
+# --- whole cluster ----------------------------------------------------------------------------------
+
+
+def _errors(evidence: Evidence) -> dict[str, str]:
+    """Return the error message for each member whose controller did not answer."""
+    errors = {}
+    for name in evidence.members:
+        answer = evidence.answers.get(name, NOT_ASKED)
+        if not isinstance(answer, MemberFacts):
+            errors[name] = answer.error if isinstance(answer, DirectAnswer) else answer
+    return errors
+
+
+def _heard(evidence: Evidence) -> frozenset[str]:
+    """Return the leader and the members that are in contact with it, in either direction."""
+    leader = evidence.facts.get(evidence.leader or "")
+    followers = {name for name, facts in evidence.facts.items() if hears_leader(facts)}
+    connected = leader.connected if leader is not None and evidence.quorum.ok else ()
+    return frozenset(followers | {*connected, evidence.leader or ""})
+
+
+def _durability(state: ClusterState | None) -> Durability:
+    if state is None:
+        return Durability()
+    return Durability(
+        mode=state.settings.durability,
+        policy=state.settings.durability_policy,
+        required_acks=state.required_acks,
+        sync_set=state.sync_set,
+        acknowledge_from=state.settings.acknowledge_from if state.engine is Engine.SEMI_SYNC else None,
+    )
+
+
+def _pause(state: ClusterState | None) -> PauseInfo | None:
+    if state is None or state.paused is None:
+        return None
+    pause = state.paused
+    return PauseInfo(pause.reason, pause.by, pause.at_ms, until=utc(pause.until_ms) if pause.until_ms else None)
+
+
+def _outlook(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:
+    """Return what the planner expects of the next faults.
+
+    The leader's answer has that already, but it may be a moment old. So it counts only if all is well."""
+    state, leader = evidence.state, evidence.facts.get(evidence.leader or "")
+    if state is None or evidence.newest is None or state.primary not in evidence.facts:
+        return Outlook()
+    told = leader.outlook if leader is not None and leader.state.version == state.version else None
+    if is_calm and told is not None and told.failures_tolerated and told.transactions_at_risk == 0:
+        return told
+    # The leader can use only members that it hears. Without a leader, it remains open who will hear whom.
+    heard = _heard(evidence) if evidence.quorum.ok else evidence.facts.keys()
+    usable = {n: f for n, f in evidence.facts.items() if n in heard and _line(f.state) == _line(state)}
+    found = foresee(state, usable, evidence.newest.raft.voters)
+    if not evidence.quorum.ok:
+        return Outlook(transactions_at_risk=found.transactions_at_risk)
+    if any(name in heard and name not in usable for name in state.members):
+        # The leader hears a member that gave no answer here. Promise nothing for it, but do not call it lost.
+        return msgspec.structs.replace(found, single_points=told.single_points if told else {})
+    return found
+
+
+def _single_points(outlook: Outlook, others: tuple[Issue, ...]) -> tuple[Issue, ...]:
+    if any(issue.code.critical for issue in others):
+        return ()  # the present trouble comes first
+    return tuple(
+        Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
+        for name, cause in outlook.single_points.items()
+    )
+
+
+def _at_risk(evidence: Evidence, outlook: Outlook) -> AtRisk:
+    primary = evidence.observation(evidence.state.primary) if evidence.state else None
+    if primary is None:
+        return AtRisk()
+    return AtRisk(transactions=outlook.transactions_at_risk, waiting_commits=primary.semi_sync.wait_sessions)
+
+
+def _group_mode(evidence: Evidence) -> str | None:
+    """Return the mode in which the group runs. It may differ from the setting while the mode changes."""
+    state = evidence.state
+    if state is None or state.engine is not Engine.GROUP:
+        return None
+    is_single, primary = state.settings.group_single_primary_mode, evidence.observation(state.primary)
+    if primary is not None and primary.group is not None and primary.group.members:
+        mode = primary.group.settings.get("single_primary_mode", "ON" if is_single else "OFF")
+        is_single = mode == "ON" and not primary.group.has_several_primaries
+    return SINGLE_PRIMARY if is_single else MULTI_PRIMARY

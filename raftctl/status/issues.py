@@ -1,0 +1,238 @@
+"""Find what is wrong with a cluster: a list of issues with stable codes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
+from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Quorum
+
+LAG_WARNING_SECONDS = 10.0
+CERTIFICATE_WARNING_DAYS = 90.0
+FULL_DISK_WAIT_SECONDS = 1.0  # commits that wait so long while a replica's disk is full will not end by themselves
+NOT_ASKED = "it was not asked"  # the error text for a controller that was not asked
+APPLIER_STOPPED = "the applier is stopped"
+
+_BY_STATE = {
+    MySQLState.DOWN: (IssueCode.MYSQLD_DOWN, "mysqld is not running"),
+    MySQLState.UNRESPONSIVE: (IssueCode.MYSQLD_UNRESPONSIVE, "mysqld does not answer in time"),
+    MySQLState.UNKNOWN: (IssueCode.MYSQLD_UNKNOWN, "mysqld was not checked yet"),
+    MySQLState.FENCED: (IssueCode.FENCED, "mysqld is fenced: it accepts no writes"),
+    MySQLState.JOINING: (IssueCode.JOINING, "mysqld is joining the cluster"),
+    MySQLState.REBUILDING: (IssueCode.REBUILDING, "CLONE is replacing the data"),
+}
+
+
+def find_issues(
+    state: ClusterState | None,
+    rows: tuple[MemberRow, ...],
+    quorum: Quorum,
+    errors: Mapping[str, str],
+    heard: frozenset[str],
+) -> tuple[Issue, ...]:
+    """Return all issues, with the critical issues first.
+
+    `errors`: why some controllers did not answer. `heard`: the members in contact with the leader."""
+    found = [
+        *_quorum_issues(rows, quorum, errors, heard),
+        *_writable_issues(rows),
+        *_authority_issue(rows),
+        # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
+        *(
+            _cluster_issues(state, rows, heard)
+            if state and (quorum.ok or state.phase is not Phase.UNINITIALIZED)
+            else ()
+        ),
+        *(issue for row in rows for issue in _member_issues(state, row)),
+    ]
+    return tuple(sorted(found, key=lambda issue: not issue.code.critical))
+
+
+def _quorum_issues(
+    rows: tuple[MemberRow, ...], quorum: Quorum, errors: Mapping[str, str], heard: frozenset[str]
+) -> Iterator[Issue]:
+    if rows and all(errors.get(row.name, "").startswith(NOT_ASKED) for row in rows):
+        text = "no controller was asked, only MySQL: omit `--via direct` to see the quorum and the primary"
+        yield Issue(IssueCode.QUORUM_UNKNOWN, None, text)
+        for row in rows:
+            if failed := errors[row.name].removeprefix(NOT_ASKED).removeprefix(". "):
+                yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, failed)
+        return
+    if not quorum.ok:
+        what = f"{quorum.reachable} of {quorum.voters} voters answer, {quorum.required} are required"
+        if quorum.reachable >= quorum.required:
+            what = f"{quorum.reachable} of {quorum.voters} voters answer, but no leader has contact with a majority"
+        yield Issue(IssueCode.NO_QUORUM, None, what)
+    for row in rows:
+        if row.name in errors:
+            also = f". Another controller still reports contact with {row.name}" if row.name in heard else ""
+            text = f"the controller gives no status: {errors[row.name]}{also}"
+            yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, text)
+        elif quorum.ok and row.name not in heard:
+            yield Issue(IssueCode.NO_LEADER_CONTACT, row.name, "the controller has no contact with the leader")
+
+
+def _writable_issues(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
+    writable = {row.name: row.mysql.group for row in rows if row.mysql is not None and row.mysql.writable}
+    # All primaries of one multi-primary group count as one. A secondary that somebody made writable counts separately.
+    if len({group.view if group and group.role == "primary" else name for name, group in writable.items()}) > 1:
+        yield Issue(IssueCode.TWO_WRITABLE, None, f"several members are writable: {', '.join(writable)}")
+
+
+def _authority_issue(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
+    """Warn once for the whole cluster if the certificate authority expires soon."""
+    left = min((row.authority_days_left for row in rows if row.authority_days_left is not None), default=None)
+    if left is not None and left < CERTIFICATE_WARNING_DAYS:
+        text = f"the certificate authority expires in {left:.0f} days. Run: raftctl rotate certificates --authority"
+        yield Issue(IssueCode.CERTIFICATE_EXPIRES, None, text)
+
+
+def _cluster_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: frozenset[str]) -> Iterator[Issue]:
+    if state.phase is Phase.UNINITIALIZED:
+        yield Issue(IssueCode.NOT_INITIALIZED, None, "the cluster is not initialised: run `raftctl bootstrap`")
+    elif not state.primary:
+        yield Issue(IssueCode.NO_PRIMARY, None, f"no primary: a {state.phase} is in progress (epoch {state.epoch})")
+    else:
+        if state.phase is not Phase.STEADY:
+            text = f"a change of the primary is in progress ({state.phase}, epoch {state.epoch})"
+            if state.phase is Phase.PREPARING:
+                text = f"a switchover to {state.target} is being prepared"
+            yield Issue(IssueCode.CHANGE_UNDER_WAY, state.primary, text)
+        yield from _primary_issues(state, rows, heard)
+    yield from _durability_issue(state)
+    if state.paused is not None:
+        until = f" until {utc(state.paused.until_ms)}" if state.paused.until_ms else ""
+        text = f"automatic failover is paused{until} by {state.paused.by}: {state.paused.reason or 'no reason given'}"
+        yield Issue(IssueCode.PAUSED, None, text)
+
+
+def _durability_issue(state: ClusterState) -> Iterator[Issue]:
+    """Warn if commits need fewer acknowledgements than the durability settings ask for."""
+    wanted = wanted_acks(state, state.data_members)
+    if state.phase is Phase.UNINITIALIZED or state.required_acks >= wanted:
+        return
+    text = f"durability is lowered: {state.required_acks} of {wanted} replicas hold every acknowledged write"
+    if state.required_acks == 0 and state.primary:
+        text += f"; if {state.primary} is lost, no failover follows, and writes are lost unless its data is recovered"
+    yield Issue(IssueCode.DURABILITY_LOWERED, None, text)
+
+
+def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: frozenset[str]) -> Iterator[Issue]:
+    mysql = next((row.mysql for row in rows if row.name == state.primary), None)
+    if mysql is None or mysql.state is None:
+        if state.primary not in heard:
+            text = "neither this command nor the Raft leader can reach the primary"
+            yield Issue(IssueCode.PRIMARY_UNREACHABLE, state.primary, text)
+        return
+    if not mysql.writable:
+        text = f"the primary is not writable: its state is {mysql.state}"
+        yield Issue(IssueCode.PRIMARY_NOT_WRITABLE, state.primary, text)
+        return
+    if state.source_acks == 0:
+        return
+    if not mysql.semi_sync:
+        text = "semi-sync is off: MySQL confirms writes before a replica has them"
+        yield Issue(IssueCode.SEMI_SYNC_OFF, state.primary, text)
+    elif (mysql.acknowledging_replicas or 0) < state.source_acks:
+        text = (
+            f"writes wait: too few replicas can acknowledge them ({mysql.acknowledging_replicas} can, "
+            f"{state.source_acks} must). Waiting commits: {mysql.waiting_commits}"
+        )
+        yield Issue(IssueCode.ACKS_SHORT, state.primary, text)
+    else:
+        yield from _stuck_commits(state.primary, mysql, rows)
+
+
+def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
+    """MySQL counts a replica that hangs, or waits for disk space, as connected. Only the commits show the truth."""
+    full = [row.name for row in rows if row.name != primary and row.in_sync_set and row.mysql and row.mysql.disk_full]
+    waits = mysql.commits_wait_seconds or 0.0
+    if waits >= (FULL_DISK_WAIT_SECONDS if full else STALLED_SECONDS):
+        why = f" (no space left on {', '.join(full)})" if full else ""
+        text = (
+            f"writes wait: the connected replicas have not acknowledged them for {waits:.0f} s{why}. "
+            f"Waiting commits: {mysql.waiting_commits}"
+        )
+        yield Issue(IssueCode.ACKS_SHORT, primary, text)
+
+
+def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue]:
+    if state and state.members and row.name not in state.members:
+        yield Issue(IssueCode.NOT_A_MEMBER, row.name, "in the inventory, but not in the cluster")
+        return
+    if row.vote not in (None, "voter"):
+        why = "yet: it must first catch up with the Raft log" if row.raft.state else "while its controller is away"
+        yield Issue(IssueCode.NOT_A_VOTER, row.name, f"does not vote {why}")
+    if state and state.leaving == row.name:
+        yield Issue(IssueCode.LEAVING, row.name, "is being removed")
+    if row.certificate_days_left is not None and row.certificate_days_left < CERTIFICATE_WARNING_DAYS:
+        left = row.certificate_days_left
+        text = f"the certificate expires in {left:.0f} days. Run: raftctl rotate certificates"
+        if left <= 0:
+            text = "the certificate has expired. Run: raftctl bootstrap"
+        yield Issue(IssueCode.CERTIFICATE_EXPIRES, row.name, text)
+    shown = state.certificates.get(row.name) if state else None
+    if shown is not None and not shown.authority:
+        text = (
+            "mysqld's certificate has expired, or ssl_ca lacks its issuer. So replicas send their passwords without "
+            "verifying the server. Renew the certificate and run ALTER INSTANCE RELOAD TLS"
+        )
+        yield Issue(IssueCode.MYSQLD_CERTIFICATE, row.name, text)
+    mysql = row.mysql
+    if mysql is None or mysql.state is None:
+        if state and _should_be_in_sync_set(state, row):
+            yield _not_in_sync_set(row)
+        return
+    if mysql.state in _BY_STATE:
+        code, text = _BY_STATE[MySQLState(mysql.state)]
+        error = mysql.error or ""
+        is_told = error.rpartition(": ")[2] in (row.note or "")  # the controller's note often includes the error
+        why = "; ".join(filter(None, [row.note, "" if is_told else error]))
+        yield Issue(code, row.name, f"{text}: {why}" if why else text)
+    if mysql.disk_full:
+        yield Issue(IssueCode.DISK_FULL, row.name, f"no space left in {mysql.disk_full}: mysqld waits for free space")
+    elif (waits := mysql.disk_waits_seconds or 0.0) >= STALLED_SECONDS:
+        text = f"the disk with mysqld's files has completed no write for {waits:.0f} s"
+        yield Issue(IssueCode.DISK_STALLED, row.name, text)
+    if mysql.connections_max and (mysql.connections or 0) >= mysql.connections_max:
+        text = f"{mysql.connections} connections, max_connections is {mysql.connections_max}: mysqld refuses clients"
+        yield Issue(IssueCode.CONNECTIONS_USED_UP, row.name, text)
+    if mysql.damage:
+        yield Issue(IssueCode.DATA_DAMAGED, row.name, f"InnoDB reports damaged data: {mysql.damage}")
+    if mysql.errant:
+        count = GTIDSet.parse(mysql.errant).count()
+        text = f"has {count} transaction{'' if count == 1 else 's'} that the primary lacks: {mysql.errant}"
+        yield Issue(IssueCode.ERRANT_TRANSACTIONS, row.name, text)
+    if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
+        yield from _replica_issues(state, row, mysql)
+    if state and _should_be_in_sync_set(state, row):
+        yield _not_in_sync_set(row)
+
+
+def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
+    is_held = row.drained_until is not None and mysql.error == APPLIER_STOPPED
+    if mysql.replicating_from is None or (mysql.error and not is_held):
+        text = f"replication does not work: {mysql.error}" if mysql.error else "replication is not connected"
+        yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
+    elif state.primary and mysql.replicating_from != state.primary:
+        text = f"replicates from {mysql.replicating_from} instead of {state.primary}"
+        yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
+    elif row.in_sync_set and state.required_acks and mysql.semi_sync is False:
+        yield Issue(IssueCode.NOT_ACKNOWLEDGING, row.name, "should acknowledge writes, but its semi-sync is not active")
+    if not row.drained_until and (mysql.lag_seconds or 0.0) > LAG_WARNING_SECONDS + (mysql.delay_seconds or 0):
+        text = f"{mysql.lag_seconds:.0f} s behind in applying received transactions"
+        yield Issue(IssueCode.REPLICA_LAGGING, row.name, text)
+
+
+def _should_be_in_sync_set(state: ClusterState, row: MemberRow) -> bool:
+    settled = state.phase is not Phase.UNINITIALIZED
+    return settled and row.role == MemberRole.DATA and not row.in_sync_set
+
+
+def _not_in_sync_set(row: MemberRow) -> Issue:
+    text = "not in the sync set: it cannot acknowledge writes or become the primary"
+    return Issue(IssueCode.NOT_IN_SYNC_SET, row.name, text)
