@@ -15,13 +15,13 @@ from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files
 from raftctl.bootstrap.receivers import receiver_files
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.vip_on_host import interface_files
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import Member, Settings
 from raftctl.cluster.timers import with_times
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 from raftctl.member_files import config as c
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.users import ADMIN_USER
 
 
 class HostPlan(msgspec.Struct, frozen=True, kw_only=True):

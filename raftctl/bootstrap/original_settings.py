@@ -12,6 +12,7 @@ from raftctl.bootstrap.checks.startup import read_startup, replace_file
 from raftctl.bootstrap.install.mysqld_options import OWN_PART, is_own, same, without_include
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.client.mysql_login import log_in
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import UsageError
 from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.local import LocalHost
@@ -23,7 +24,6 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.server_config import When
-from raftctl.mysql.users import ADMIN_USER
 
 _SOURCE: Final = "rpl_semi_sync_source_"
 _ENABLED: Final = f"{_SOURCE}enabled"

@@ -14,7 +14,7 @@ from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import HostFile
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.cluster.codec import from_json
-from raftctl.controller.notifications.sending import send_to_all
+from raftctl.controller.notifications.receivers import send_to_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost

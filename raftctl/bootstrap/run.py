@@ -18,10 +18,10 @@ from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.checks.upgrade_checks import check_upgrade
+from raftctl.bootstrap.checks.server_checks import check_upgrade
 from raftctl.bootstrap.checks.vip_checks import check_running
 from raftctl.bootstrap.checks.write_rate import check_write_rate
-from raftctl.bootstrap.cluster_plan import plan_servers, writable_server
+from raftctl.bootstrap.cluster_plan import find_primary, is_in_use, plan_adoption, plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
     check_configured,
@@ -35,7 +35,6 @@ from raftctl.bootstrap.existing_cluster import (
     with_uids,
 )
 from raftctl.bootstrap.host_plan import HostPlan, plan_host
-from raftctl.bootstrap.new_cluster import find_primary, is_in_use, plan_adoption
 from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.rolling import change_in_turn

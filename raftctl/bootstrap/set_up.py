@@ -9,6 +9,7 @@ from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.host_plan import HostPlan, write_files
 from raftctl.bootstrap.install import system
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, despite_brief_locks
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of
@@ -19,7 +20,6 @@ from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import create_admin
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 
 STOP_SECONDS: Final = 15.0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import re
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -66,3 +67,10 @@ class App(typer.Typer):
         self, name: str | None = None, *, cls: type[Command] = Command, **settings: Any
     ) -> Callable[[Function], Function]:
         return super().command(name, cls=cls, **settings)
+
+
+class Output(enum.StrEnum):
+    TABLE = "table"
+    WIDE = "wide"  # a table with all columns, however narrow the terminal is
+    JSON = "json"
+    YAML = "yaml"

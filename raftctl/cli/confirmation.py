@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from raftctl.cli.output import Output
+from raftctl.cli.app import Output
 from raftctl.cli.views import render
 from raftctl.errors import RaftctlError, UsageError
 

@@ -10,13 +10,13 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.reach import located, mysql_dialer
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, InventoryHost
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import LockWaitTimeout
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 
 T = TypeVar("T")

@@ -14,15 +14,25 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster import group, maintenance, membership, semi_sync, timers
 from raftctl.cluster.codec import unpack
+from raftctl.cluster.commands import RaiseVersion, Rejection
 from raftctl.cluster.durability import are_valid_settings
-from raftctl.cluster.history_size import history_with
-from raftctl.cluster.rejection import Rejection
-from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, HistoryEntry, MemberRole, Phase
+from raftctl.cluster.state import (
+    FIRST_CLUSTER_VERSION,
+    HISTORY_LIMIT,
+    ClusterState,
+    Engine,
+    HistoryEntry,
+    MemberRole,
+    Phase,
+)
 from raftctl.cluster.versions import unwrap
 
 replace = msgspec.structs.replace
 Handler = Callable[[ClusterState, Any], ClusterState | Rejection]
 CERTIFICATE_BYTES_MAX = 16384  # limited, because every member keeps all certificates in memory
+
+GTID_BYTES_MAX: Final = 2 << 20
+_RAISED: Final = RaiseVersion.__struct_config__.tag
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -278,3 +288,28 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
             }
         case _:
             return {}
+
+
+# Bound what GTID sets add to the history. Each promotion's entry has the new primary's whole GTID set, about 50 bytes
+# for each server UUID. With thousands of UUIDs, some dozens of promotions would make the state too large for a
+# snapshot.
+
+
+def history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry, ...]:
+    """Return the history and `entry`. Beyond GTID_BYTES_MAX, the oldest entries lose their GTID set.
+
+    In the first cluster version they keep it, because all members must have the same state as release 1.0.0."""
+    entries = [*state.history, entry]
+    if state.cluster_version > FIRST_CLUSTER_VERSION and (_gtid_bytes(entry) or entry.kind == _RAISED):
+        excess = sum(map(_gtid_bytes, entries)) - GTID_BYTES_MAX
+        for at, old in enumerate(state.history):
+            if excess > 0 and (size := _gtid_bytes(old)):
+                excess -= size
+                detail = old.detail | {"certificate": "", "certificate_omitted": True}
+                entries[at] = msgspec.structs.replace(old, detail=detail)
+    return tuple(entries)
+
+
+def _gtid_bytes(entry: HistoryEntry) -> int:
+    gtids = entry.detail.get("certificate")
+    return len(gtids) if isinstance(gtids, str) else 0

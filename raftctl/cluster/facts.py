@@ -8,7 +8,6 @@ import msgspec
 
 from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.kept import Kept
 from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 
@@ -17,6 +16,20 @@ NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 BROKEN_RELAY_LOG = 13121  # ER_REPLICA_RELAY_LOG_READ_FAILURE
 # mysqld has answered, but not about the account: too many connections, shutdown, its logs, offline_mode.
 _NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 3032, NO_BINARY_LOG, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
+
+
+class Kept(msgspec.Struct, frozen=True):
+    """A directory on a member's host. `remove`: the shell command that deletes it there.
+
+    `until`: when raftctl deletes it, in UTC; None if it never does.
+    `is_missed`: it has committed transactions that the cluster lacks, so a person should look at it."""
+
+    path: str
+    bytes: int
+    why: str
+    remove: str
+    until: str | None = None
+    is_missed: bool = False
 
 
 class MySQLState(enum.StrEnum):

@@ -20,8 +20,8 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster import commands as c
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.group_view import GroupState, GroupView
-from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
 replace = msgspec.structs.replace

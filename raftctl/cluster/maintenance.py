@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, Drain, MemberRole, Pause
 
 replace = msgspec.structs.replace

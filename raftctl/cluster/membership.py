@@ -21,7 +21,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster import names
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 
 replace = msgspec.structs.replace

@@ -20,6 +20,12 @@ _WITNESS_ROOM: Final = 64  # in 1.0.0
 _DIGEST_LENGTH: Final = 10
 
 
+ADMIN_USER = "raftctl"
+FENCER_USER = "raftctl_fence"
+READER_USER = "raftctl_read"
+REPLICATION_USERS_LIKE = REPLICATION_USER_PREFIX.replace("_", r"\_") + "%"
+
+
 def is_valid(name: str) -> bool:
     return _HOST_NAME.fullmatch(name) is not None or ("%" not in name and _is_address(name))
 
@@ -68,3 +74,8 @@ def _is_address(name: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+def join_address(host: str, port: int) -> str:
+    """Return `host:port`, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, Phase, Settings
 
 replace = msgspec.structs.replace

@@ -12,8 +12,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.commands import AdvanceTimers
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import AdvanceTimers, Rejection
 from raftctl.cluster.state import TIMERS_VERSION, ClusterState, Settings, Timers
 
 replace = msgspec.structs.replace

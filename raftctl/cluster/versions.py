@@ -1,6 +1,6 @@
 """The cluster version: what the log may hold.
 
-It rises only when a setting or a command needs it, and every member knows it (`planner/versions.py`). So
+It rises only when a setting or a command needs it, and every member knows it (`planner/requests.py`). So
 members of two releases keep one log, and an upgrade alone leaves the way back open.
 
 To add a command or a value, or to change what `apply` makes of a command: raise CLUSTER_VERSION, and let

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftctl.cluster.events import Event
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import ServiceManager
@@ -28,7 +29,6 @@ from raftctl.mysql import fencing as steps
 from raftctl.mysql.connection import admin_port
 from raftctl.mysql.connection.client import Connection, Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
-from raftctl.mysql.users import ADMIN_USER
 
 CONNECT_SECONDS: Final = 0.5
 QUERY_SECONDS: Final = 0.5

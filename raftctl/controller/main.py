@@ -11,17 +11,22 @@ import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import msgspec
+
 from raftctl.cluster.events import Event
-from raftctl.controller import rollback_guard
+from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
+from raftctl.cluster.versions import FIRST_RELEASE
 from raftctl.controller.api.api_port import serving
 from raftctl.controller.api.routes import Api
 from raftctl.controller.certificates import Contexts
+from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import log_to_stderr
-from raftctl.controller.process.sd_notify import keep_alive, notify
-from raftctl.controller.process.tasks import retried, set_rounds
-from raftctl.errors import RaftctlError
+from raftctl.controller.process.tasks import keep_alive, notify, retried, set_rounds
+from raftctl.durable_file import write_durably
+from raftctl.errors import RaftctlError, UsageError
 from raftctl.inventory.notify_settings import Receivers
+from raftctl.member_files import config
 from raftctl.member_files.config import ControllerConfig, Secrets, load, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.notify import ON_EVENT, load_receivers
@@ -59,7 +64,7 @@ async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     node = Node(config, secrets)
-    rollback_guard.guard(config_path, node.log)
+    guard(config_path, node.log)
     async with _api(node, config):
         running = asyncio.create_task(node.run())
         stopping = asyncio.create_task(stop.wait())
@@ -124,3 +129,28 @@ async def _api(node: Node, config: ControllerConfig) -> AsyncIterator[None]:
             yield
         finally:
             watching.cancel()
+
+
+# Keep `bootstrap` of 1.0.0 away from a cluster that 1.0.0 cannot run. That release does not look at the cluster
+# version. It would install itself on all hosts, and no controller would start again. But it refuses, before any change,
+# if a `controller.yaml` has an unknown key. So each controller adds one.
+
+
+def guard(path: Path, log: ClusterLog) -> None:
+    """Add the key to the configuration at `path` as soon as the state of `log` calls for it."""
+
+    def changed(before: ClusterState, after: ClusterState) -> None:
+        if before.cluster_version == FIRST_CLUSTER_VERSION < after.cluster_version:
+            asyncio.get_running_loop().run_in_executor(None, forbid_rollback, path)
+
+    changed(ClusterState(), log.state)
+    log.listen(changed)
+
+
+def forbid_rollback(path: Path) -> None:
+    """Add the key to the configuration at `path`. Never raises: the cluster works without it."""
+    try:
+        if not (now := config.load(path)).no_rollback_to:
+            write_durably(path, config.dump(msgspec.structs.replace(now, no_rollback_to=FIRST_RELEASE)), mode=0o600)
+    except (OSError, UsageError) as error:
+        logger.warning("cannot note in %s that raftctl %s must not be installed: %s", path, FIRST_RELEASE, error)

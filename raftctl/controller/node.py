@@ -19,22 +19,21 @@ from raftctl.client.api import split_address
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
 from raftctl.consensus.types import Config, NotLeader, RaftEvent, Role
 from raftctl.controller.certificates import Certificates
 from raftctl.controller.coordination import messages
+from raftctl.controller.coordination.calls import LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.dispatch import Dispatcher
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
-from raftctl.controller.coordination.introductions import check_guests, introduce
-from raftctl.controller.coordination.known_members import KnownMembers
+from raftctl.controller.coordination.known_members import KnownMembers, check_guests, introduce
 from raftctl.controller.coordination.leader import Leader
-from raftctl.controller.coordination.leader_requests import LeaderRequests
-from raftctl.controller.coordination.member_questions import MemberQuestions
-from raftctl.controller.coordination.operations import OperationResult, no_quorum, outcome_unknown
+from raftctl.controller.coordination.messages import OperationResult, no_quorum, outcome_unknown
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.coordination.role_hooks import RoleHooks
@@ -54,7 +53,6 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.local_services import local_services
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets
-from raftctl.mysql.users import ADMIN_USER, FENCER_USER
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.role_hooks import Standing, standing

@@ -9,8 +9,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.address import join_address
-from raftctl.cluster.names import is_valid
+from raftctl.cluster.names import is_valid, join_address
 from raftctl.errors import UsageError
 from raftctl.inventory.model import ClusterInventory
 

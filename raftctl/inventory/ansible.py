@@ -2,19 +2,35 @@
 
 from __future__ import annotations
 
+import configparser
 import json
 import os
 import re
 import shutil
+import stat
 import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Final
 
 from raftctl.errors import UsageError
-from raftctl.inventory.yaml_file import UnsafeText, VaultText
+from raftctl.inventory.groups import Origin
+from raftctl.inventory.yaml_file import UnsafeText, VaultText, read_bytes
 
 _SECONDS: Final = 60.0  # a dynamic inventory may call a slow cloud API
+
+HASH_BEHAVIOUR: Final = "hash_behaviour"
+# The variable that a setting is the default of: (environment variable, section, key).
+_SETTINGS: Final = {
+    "ansible_user": ("ANSIBLE_REMOTE_USER", "defaults", "remote_user"),
+    "ansible_port": ("ANSIBLE_REMOTE_PORT", "defaults", "remote_port"),
+    "ansible_private_key_file": ("ANSIBLE_PRIVATE_KEY_FILE", "defaults", "private_key_file"),
+    "ansible_ssh_args": ("ANSIBLE_SSH_ARGS", "ssh_connection", "ssh_args"),
+    "ansible_ssh_common_args": ("ANSIBLE_SSH_COMMON_ARGS", "ssh_connection", "ssh_common_args"),
+    "ansible_ssh_extra_args": ("ANSIBLE_SSH_EXTRA_ARGS", "ssh_connection", "ssh_extra_args"),
+    "ansible_python_interpreter": ("ANSIBLE_PYTHON_INTERPRETER", "defaults", "interpreter_python"),
+    HASH_BEHAVIOUR: ("ANSIBLE_HASH_BEHAVIOUR", "defaults", "hash_behaviour"),
+}
 
 
 def listed(path: Path) -> dict[str, Any]:
@@ -84,3 +100,52 @@ def _reason(stderr: str) -> str:
     """Return Ansible's first warning or error. Later messages only follow from it."""
     found = re.search(r"(?m)^(?:\[(?:ERROR|WARNING)\]:|ERROR!) *(.+)", stderr)
     return found[1] if found else " ".join(stderr.split())[-200:]
+
+
+# Read what ansible.cfg and Ansible's environment variables say about an inventory and its connections.
+
+
+def configured() -> dict[str, Origin]:
+    """Return the defaults of the inventory's variables, and HASH_BEHAVIOUR. Raises UsageError."""
+    parser = configparser.ConfigParser(inline_comment_prefixes=(";",), interpolation=None, strict=False)
+    if (path := _find()) is not None:
+        try:
+            parser.read_string(read_bytes(path).decode("utf-8-sig", errors="replace"), str(path))
+        except configparser.Error as error:  # its text would quote the line, which may hold a secret
+            hint = "`ansible-config dump` shows where"
+            raise UsageError(f"{path} is not a valid INI file ({type(error).__name__})", hint=hint) from None
+    found = {}
+    for variable, (environment, section, key) in _SETTINGS.items():
+        if environment in os.environ:
+            found[variable] = Origin(os.environ[environment], (f"${environment}",))
+        elif value := parser.get(section, key, fallback=""):
+            is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "'\""
+            found[variable] = Origin(value[1:-1] if is_quoted else value, (str(path), key))
+    return found
+
+
+def _find() -> Path | None:
+    """Return the first file in Ansible's order. Like Ansible, skip a working directory that everybody can write."""
+    here = Path("ansible.cfg")
+    paths = [here, Path("~/.ansible.cfg").expanduser(), Path("/etc/ansible/ansible.cfg")]
+    if named := os.environ.get("ANSIBLE_CONFIG"):
+        paths[:0] = [Path(named).expanduser(), Path(named, here).expanduser()]
+    for path in paths:
+        usable = os.access(path, os.R_OK) and path.is_file()
+        if usable and (path is not here or (is_safe(path) and not path.parent.stat().st_mode & stat.S_IWOTH)):
+            return path
+    return None
+
+
+def is_safe(path: Path) -> bool:
+    """Whether the file is safe to use. Always true unless this process runs as root.
+
+    An inventory can name commands, such as a ProxyCommand, which would run as root. The file is safe if only root and
+    the user who called sudo can change the file and its directory. Raises OSError."""
+    users, groups = ({0, int(os.environ.get(name) or 0)} for name in ("SUDO_UID", "SUDO_GID"))
+    return os.geteuid() != 0 or all(
+        found.st_uid in users
+        and not found.st_mode & stat.S_IWOTH
+        and (found.st_gid in groups or not found.st_mode & stat.S_IWGRP)
+        for found in (path.parent.stat(), path.stat())
+    )

@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -18,10 +18,11 @@ from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
 from raftctl.cluster.state import Engine, MemberRole, Settings
 from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, default_heartbeat, times_of, with_times
+from raftctl.cluster.vip import INTERFACE_NAME, parse_address
 from raftctl.errors import UsageError
 from raftctl.inventory import mistakes, model, relations
-from raftctl.inventory.ansible_config import is_safe
-from raftctl.inventory.fields import Fields, fault, format_duration, mapping, suggestion
+from raftctl.inventory.ansible import is_safe
+from raftctl.inventory.fields import Fields, fault, filled, format_duration, mapping, suggestion
 from raftctl.inventory.group_settings import CHANGEABLE, group_settings, refuse_group_setting
 from raftctl.inventory.groups import FOR_ANCHORS, GroupTree, Origin
 from raftctl.inventory.model import (
@@ -33,11 +34,9 @@ from raftctl.inventory.model import (
     SSHAccess,
     data_names,
 )
-from raftctl.inventory.notify_settings import notify_settings
+from raftctl.inventory.notify_settings import masked, notify_settings
 from raftctl.inventory.sources import read_inventory
 from raftctl.inventory.ssh_access import ssh_access
-from raftctl.inventory.templates import filled
-from raftctl.inventory.vip_settings import interface_name, is_unset, vip_settings
 from raftctl.inventory.yaml_file import parse_yaml
 
 # The settings that `raftctl config` can change: name in the inventory -> field of Settings.
@@ -58,6 +57,8 @@ _CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
 _CONNECTIONS = re.compile(r"(?:ansible\.(?:builtin|legacy)\.)?(local|ssh|smart|paramiko|paramiko_ssh)")
 _HOOKS = ("before_switchover", "after_demote", "after_promote", "fence", "on_event")
+
+NONE: Final = "none"
 
 
 def find_inventory(
@@ -405,3 +406,63 @@ def _address(fields: Fields, key: str, default: str) -> str:
         if len(text) > 253 or re.fullmatch(rf"{LABEL}(?:\.{LABEL})*\.?", text) is None:
             fields.fault(key, f"must be an IP address or a host name, not {text!r}")
         return text
+
+
+# Write a cluster's settings as the inventory would have them under `raftctl:`.
+
+
+def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
+    """Return all settings, with their defaults. Under `mysql`, a value that differs between hosts is left out."""
+    settings = cluster.settings
+    servers = [host for host in cluster.hosts if host.has_mysql]
+    mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
+    flat = {
+        "engine": cluster.engine.value,
+        **{name: value for name, value in as_written(settings, cluster.engine).items() if value is not None},
+        **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
+        **({"group.group_name": settings.group_name} if settings.group_name else {}),
+        "raft.log_batch_size": cluster.log_batch_size,
+        "monitoring.enabled": cluster.monitoring,
+        **{f"mysql.{key}": values.pop() for key, values in mysql.items() if len(values) == 1},
+        "mysql.admin_user": cluster.admin.user,
+        **({"mysql.admin_password_file": cluster.admin.password_file} if cluster.admin.password_file else {}),
+        **{f"hooks.{name}": program for name, program in cluster.hooks.items()},
+        **({"notify.urls": [masked(url) for url in cluster.notify.urls]} if cluster.notify.urls else {}),
+        **({"notify.urls_file": cluster.notify.urls_file} if cluster.notify.urls_file else {}),
+        "notify.level": cluster.notify.level.value,
+    }
+    nested: dict[str, Any] = {}
+    for name, value in flat.items():
+        section, _, key = name.rpartition(".")
+        (nested.setdefault(section, {}) if section else nested)[key] = value
+    return nested
+
+
+# Read the inventory's section `vip`, and a host's `raftctl_vip_interface`.
+
+
+def is_unset(value: Any) -> bool:
+    """YAML reads `off` and `no` as false."""
+    return value is None or value is False or value == NONE
+
+
+def vip_settings(top: Fields) -> dict[str, Any]:
+    """Return the values in the section `vip`, keyed as in `Settings`. Raises UsageError."""
+    section, address = top.section("vip"), ""
+    if not is_unset(section.raw("address")):
+        written = section.text("address", "", form="an IP address with its prefix length")
+        try:
+            address = str(parse_address(written))
+        except ValueError as error:
+            section.fault("address", f"{error}, not {written!r}", hint="docs/vip.md says how to choose one")
+    interface = interface_name(section, "interface")
+    section.done()
+    if interface and not address:
+        section.fault("interface", "has no effect without vip.address", hint="set that as well, or remove this")
+    return {"vip_address": address, "vip_interface": interface}
+
+
+def interface_name(fields: Fields, key: str) -> str:
+    if is_unset(fields.raw(key)):
+        return ""
+    return fields.text(key, "", pattern=INTERFACE_NAME, form="an interface such as eth0, without a label such as :1")

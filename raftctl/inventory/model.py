@@ -9,9 +9,9 @@ from typing import Any
 
 import msgspec
 
-from raftctl.cluster.address import join_address as join_address  # noqa: PLC0414 (re-exported)
 from raftctl.cluster.events import Severity
 from raftctl.cluster.names import full_name
+from raftctl.cluster.names import join_address as join_address  # noqa: PLC0414 (re-exported)
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
 from raftctl.secret import Secret

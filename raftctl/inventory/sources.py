@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from raftctl.errors import UsageError
 from raftctl.inventory import ansible
-from raftctl.inventory.ansible_config import HASH_BEHAVIOUR, configured
+from raftctl.inventory.ansible import HASH_BEHAVIOUR, configured
 from raftctl.inventory.fields import mapping
 from raftctl.inventory.groups import GroupTree, OtherFileError
 from raftctl.inventory.ini_file import SECTION, parse_ini

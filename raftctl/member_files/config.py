@@ -65,7 +65,7 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     `directory` contains the controller's log and state. `cluster_id` distinguishes clusters with the same name.
     On a member without MySQL (a witness), `mysql` is None and `secrets_file` is empty.
     `joins`: this member was added to a running cluster. It may vote only after the Raft log makes it a voter.
-    `no_rollback_to`: present once the cluster is too new for 1.0.0 (`raftctl.controller.rollback_guard`)."""
+    `no_rollback_to`: present once the cluster is too new for 1.0.0 (`raftctl.controller.main`)."""
 
     cluster: str
     cluster_id: str

@@ -31,6 +31,7 @@ from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.client.waiting import on_all, poll
 from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, MySQLError, RefusedError, UsageError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -43,7 +44,6 @@ from raftctl.mysql import accounts, fencing
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.replication.clone import is_cloning
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 
 GUARD_UNIT: Final = "raftctl-guard.service"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from raftctl.monitoring.queries import ANY_JOB, best_informed
+from raftctl.monitoring.prometheus import ANY_JOB, best_informed
 from raftctl.status.advice import ADVICE
 from raftctl.status.model import IssueCode
 

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftctl.monitoring.queries import ANY_JOB, best_informed
+from raftctl.monitoring.prometheus import ANY_JOB, best_informed
 
 Json = dict[str, Any]
 

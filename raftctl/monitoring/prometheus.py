@@ -7,11 +7,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftctl.inventory.model import ClusterInventory
-from raftctl.monitoring.queries import JOB
 
 HEADER: Final = """\
 # Written by `raftctl generate prometheus`. Write it again when clusters or members are added or removed.
 """
+
+JOB: Final = "raftctl"
+ANY_JOB: Final = f'job=~"{JOB}(-.+)?"'
 
 
 def configuration(clusters: Sequence[tuple[ClusterInventory, Path]], rules: Path | None = None) -> dict[str, Any]:
@@ -35,3 +37,11 @@ def _job(cluster: ClusterInventory, authority: Path) -> dict[str, Any]:
             for host in cluster.hosts
         ],
     }
+
+
+def best_informed(series: str, selector: str = "") -> str:
+    """Return `series` only from the controllers of each cluster that have the highest `raftctl_status_rank`.
+
+    Every controller reports on the whole cluster, and one that is cut off misses a quorum that others have."""
+    rank = f"raftctl_status_rank{selector}"
+    return f"{series} and on (cluster, instance) ({rank} == on (cluster) group_left () max by (cluster) ({rank}))"

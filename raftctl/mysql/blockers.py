@@ -16,9 +16,12 @@ https://dev.mysql.com/doc/refman/8.4/en/performance-schema-metadata-locks-table.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection
+
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
-from raftctl.mysql.gtid_owners import owners
 
 # Use only tables of performance_schema, and no derived table (a subquery in FROM). MySQL refuses all other queries
 # while a group changes its primary, and this query must find the clients that block that change.
@@ -76,6 +79,10 @@ _OF_A_CLONE = """
 """
 _RUNNING = "AND PROCESSLIST_COMMAND IN ('Query', 'Execute')"
 
+# `@@GLOBAL.gtid_owned` looks like `uuid:8#16:7#17uuid:tag:3#18`. No separator follows a thread id.
+_SOURCE = re.compile(r"(?=[0-9a-f]{8}-[0-9a-f]{4}-)", re.IGNORECASE)
+_OWNED = re.compile(r":([0-9]+)#([0-9]+)")
+
 
 def free_applier(conn: Connection, *, timeout: float) -> list[str]:
     """Kill the client sessions that block the applier now, and return their accounts.
@@ -126,3 +133,21 @@ def _end(conn: Connection, blocking: str, timeout: float, *, only_queries: bool 
     for row in rows:
         kill(conn, row["id"], only_query=only_queries)
     return sorted({row["account"] for row in rows})
+
+
+# Find out which session owns which GTID. A session owns a GTID while it commits, but also from `SET gtid_next = 'GTID'`
+# on. If it then does nothing, no commit is in progress, and an applier that needs this GTID waits for ever.
+
+
+def owned_by(gtid_owned: str, sessions: Collection[int]) -> GTIDSet:
+    """Return the GTIDs in the text of `@@GLOBAL.gtid_owned` that belong to one of `sessions`."""
+    return GTIDSet.parse(",".join(gtid for session, gtid in owners(gtid_owned).items() if session in sessions))
+
+
+def owners(gtid_owned: str) -> dict[int, str]:
+    """Return {thread id: GTID} for the text of `@@GLOBAL.gtid_owned`."""
+    found = {}
+    for part in _SOURCE.split(gtid_owned):
+        for owned in (matches := list(_OWNED.finditer(part))):
+            found[int(owned[2])] = f"{part[: matches[0].start()]}:{owned[1]}"
+    return found

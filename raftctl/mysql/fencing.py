@@ -13,11 +13,11 @@ import contextlib
 import time
 from collections.abc import Iterator
 
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER, REPLICATION_USERS_LIKE
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified
 from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.connection.sessions import kill
-from raftctl.mysql.users import ADMIN_USER, FENCER_USER, REPLICATION_USERS_LIKE
 
 # Replicas are excluded by account, because they look like clients until their dump starts.
 _CLIENTS = """

@@ -28,6 +28,7 @@ from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.client.waiting import poll, wait_until_used
 from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.errors import RefusedError
@@ -37,7 +38,6 @@ from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, remote_users
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import fingerprint
 from raftctl.status.model import IssueCode
 

@@ -14,8 +14,7 @@ from raftctl.planner import group, semi_sync
 from raftctl.planner.explanation import Explanation
 from raftctl.planner.forced import ForceRules
 from raftctl.planner.membership import Membership
-from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
-from raftctl.planner.pre_start import Compare, Start, Wait
+from raftctl.planner.plans import Compare, LocalContext, LocalPlan, Start, Verdict, Wait
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.view import ClusterView
 

@@ -33,7 +33,6 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.membership import addresses, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
-from raftctl.planner.fitness import unfit_as_data
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import START_AFRESH, Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
@@ -445,3 +444,36 @@ def _note(note: str) -> str:
 
 def _warning(voters: int) -> str:
     return "" if voters % 2 else f" ({voters} voters tolerate no more failures than {voters - 1})"
+
+
+# Whether an async member may get the role data: it must be fit, and make no other member unfit.
+
+
+def unfit_as_data(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """Return why the member, which reports, cannot have the role data. None if it can."""
+    report = view.members[name].report
+    if why := report.fitness.unfit_as_data:
+        return Refusal(Reason.INVALID_ROLE, f"{name} would be unfit as a data member: {why}", name)
+    own = _filters(view, name)
+    if own is None:
+        if report.timers is None:  # release 1.0.0 never tells
+            return None
+        text = f"{name}'s controller has not checked the settings of mysqld yet"
+        return Refusal(Reason.NOT_REPORTING, text, name, "try again in some seconds")
+    known = {
+        m: found for m in state.data_members if m not in state.joining and (found := _filters(view, m)) is not None
+    }
+    replicas = sorted(known.keys() - {state.primary})
+    if not replicas or not (lacking := sorted(frozenset.intersection(*known.values()) - own)):
+        return None
+    text = (
+        f"{name} lacks {', '.join(lacking)}, which all data members have. That would make {', '.join(replicas)} unfit"
+    )
+    hint = f"set the same on {name}, also in its option file, or first remove it from all data members"
+    return Refusal(Reason.INVALID_ROLE, text, name, hint)
+
+
+def _filters(view: ClusterView, name: str) -> frozenset[str] | None:
+    """Return the member's last known filters."""
+    shared = view.members[name].report.fitness.shared if name in view.members else None
+    return None if shared is None or shared.filters is None else frozenset(shared.filters)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl import __version__
 from raftctl.cluster.accepted_loss import failover_acceptance
-from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, Record, Undrain
+from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, RaiseVersion, Record, Undrain
+from raftctl.cluster.names import is_long
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
@@ -18,16 +20,69 @@ from raftctl.cluster.request_bodies import (
     SwitchoverRequest,
     UndrainRequest,
 )
-from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner import drain
+from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text
-from raftctl.planner.membership import Membership, Requested
+from raftctl.planner.membership import Membership, Requested, not_steady, unknown_member
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.versions import too_old_for
 from raftctl.planner.view import ClusterView
 
 NOTHING_TO_DO = "nothing to do: the member is healthy"
+
+
+# Requests to drain a member, and to end that. For both engines. A drained member goes on acknowledging, so the cluster
+# is as durable as before. Outside the sync set it could receive a write that no successor has, and would need a CLONE
+# just when a new primary waits for it.
+
+
+def request_drain(
+    state: ClusterState, view: ClusterView, rules: Membership, request: DrainRequest
+) -> DrainMember | list[Refusal]:
+    """Drain a replica if writes can go on without it. For a drained member, only the end changes."""
+    name = request.name
+    refusal = not_steady(state) or unknown_member(state, name)
+    if refusal or (refusal := None if name in state.drains else _needed(state, view, rules, name)):
+        return [refusal]
+    return DrainMember(
+        based_on=state.version, member=name, seconds=request.seconds, reason=request.reason, by=request.by
+    )
+
+
+def request_undrain(state: ClusterState, name: str, *, by: str) -> Undrain | list[Refusal]:
+    """Return [] if the member is not drained."""
+    if refusal := unknown_member(state, name):
+        return [refusal]
+    return Undrain(member=name, by=by) if name in state.drains else []
+
+
+def _needed(state: ClusterState, view: ClusterView, rules: Membership, name: str) -> Refusal | None:
+    if state.members[name].role is MemberRole.WITNESS:
+        return Refusal(Reason.NOT_A_DATA_MEMBER, f"{name} is a witness: it has no MySQL to drain", name)
+    if name == state.primary:
+        return Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary", name, "run `raftctl switchover` first")
+    # Somebody may stop a drained member at any time, so none of them counts.
+    others = [m for m in state.data_members if m in state.drains and m != state.primary]
+    without = msgspec.structs.replace(view, members={m: seen for m, seen in view.members.items() if m not in others})
+    refusal = rules.refuse_rebuild(state, without, name)
+    if refusal is None:
+        return None
+    if not others:
+        hint = (
+            "bring the missing replicas back. To keep an applier stopped without a drain, run `raftctl pause --for 2h`"
+        )
+        return msgspec.structs.replace(refusal, hint=hint)
+    text = f"{', '.join(others)} is drained already, and writes could stop without {name} too"
+    return Refusal(refusal.reason, text, name, f"run `raftctl member undrain {others[0]}` first")
+
+
+def steps(command: DrainMember | Undrain) -> tuple[str, ...]:
+    name = command.member
+    if isinstance(command, Undrain):
+        return (f"{name} gets reads again and may be promoted. raftctl starts its applier if that is stopped",)
+    return (
+        f"{name} gets no reads, and is promoted only if no other member can be",
+        f"raftctl leaves a stopped applier on {name} alone, until the primary changes",
+    )
 
 
 class RequestPlan(msgspec.Struct, frozen=True):
@@ -97,13 +152,13 @@ def _plan_drain(
     membership: Membership, state: ClusterState, view: ClusterView, request: DrainRequest | UndrainRequest
 ) -> RequestPlan | list[Refusal]:
     command = (
-        drain.request_drain(state, view, membership, request)
+        request_drain(state, view, membership, request)
         if isinstance(request, DrainRequest)
-        else drain.request_undrain(state, request.name, by=request.by)
+        else request_undrain(state, request.name, by=request.by)
     )
     if isinstance(command, list):
         return command or RequestPlan(None, (f"nothing to do: {request.name} is not drained",))
-    return RequestPlan(command, drain.steps(command), request.name)
+    return RequestPlan(command, steps(command), request.name)
 
 
 def _member_command(
@@ -123,3 +178,36 @@ def _member_command(
             return membership.request_rejoin(state, view, name, by=by)
         case SetRequest(by=by, name=name, role=role, zone=zone, priority=priority):
             return membership.request_set(state, view, name, role=role, zone=zone, priority=priority, by=by)
+
+
+# When the leader may raise the cluster version (`cluster/versions.py`), and what must wait for an upgrade.
+
+
+def raise_version(state: ClusterState, view: ClusterView, version: int, *, by: str) -> RaiseVersion | list[Refusal]:
+    """Return the command if every member, voting or not, reports now that it knows `version`."""
+    refusals = []
+    for name in state.members:
+        if (report := view.report(state, name)) is None:
+            text = f"{name} does not answer, and this change needs every member to know cluster version {version}"
+            hint = f"start it. If it is lost for good, run `raftctl member remove {name}`"
+            refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, hint))
+        elif report.knows_version < version:
+            text = f"the raftctl on {name} is too old for cluster version {version}, which this change needs"
+            refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, "upgrade it with `raftctl bootstrap`"))
+    why = f"a change needs cluster version {version}"
+    return refusals or RaiseVersion(version=version, program=__version__, why=why, by=by)
+
+
+def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Refusal]:
+    """Return a refusal for each member that may be unable to work with the name of `new`.
+
+    This is no cluster version, which would end the way back to 1.0.0 for clusters with short names too.
+    1.0.0 cannot be installed later either: it refuses an inventory with such a name."""
+    if not is_long(new.name, runs_mysql=new.mysql is not None):
+        return []
+    hint = "start it and upgrade it with `raftctl bootstrap`, or give the new member a name of at most 19 characters"
+    return [
+        Refusal(Reason.NEEDS_UPGRADE, f"{name} does not answer, or its raftctl is too old for this name", name, hint)
+        for name in state.members
+        if not ((report := view.report(state, name)) and report.long_names)
+    ]

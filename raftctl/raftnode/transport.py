@@ -22,9 +22,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
 from raftctl.listener import CLOSE_SECONDS, Listener
-from raftctl.raftnode.connection import EOF, RESET, PeerConnection
+from raftctl.raftnode.connection import EOF, RESET, PeerAddress, PeerConnection
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
-from raftctl.raftnode.name_lookup import PeerAddress
 from raftctl.raftnode.wire import (
     AcceptorHandshake,
     DiallerHandshake,

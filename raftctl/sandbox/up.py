@@ -8,18 +8,24 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.bootstrap.run import TIMEOUT_SECONDS
-from raftctl.errors import HostError
+from raftctl.client.dial import api_of
+from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret
+from raftctl.errors import HostError, NoQuorumError, UsageError
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.format1_cluster import retire_sandbox
 from raftctl.migrations.run import bootstrap
-from raftctl.sandbox.application import create_application
+from raftctl.mysql.application import create_database
+from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
 from raftctl.sandbox.layout import CLUSTER, Shape, exists, load
 from raftctl.secret import Secret
+from raftctl.status.model import ClusterStatus
 
 APPLICATION: Final = "app"  # name of the user and the database
+
+_STATEMENT_SECONDS = 30.0  # a commit may wait for its acknowledgement
 
 
 def bring_up(
@@ -60,3 +66,18 @@ def _create_application(sandbox: AnySandbox, cluster: ClusterInventory) -> None:
     descriptor = os.open(sandbox.option_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "w") as file:
         file.write(text)
+
+
+def create_application(cluster: ClusterInventory, *, database: str, user: str, password: Secret) -> None:
+    """Create a database on the primary, and an account with all rights on it.
+
+    If the account exists, set its password. Raises MySQLError, or NoQuorumError if there is no primary."""
+    if "`" in database:
+        raise UsageError(f"{database!r} cannot be the name of a database")
+    api = api_of(cluster)
+    primary = api.fetch(cluster.members(), "/v1/status", CALL_SECONDS, ClusterStatus).primary
+    if not primary:
+        raise NoQuorumError(f"{cluster.name} has no primary", hint="see `raftctl status`")
+    endpoint = admin_endpoint(cluster.host(primary), cluster.admin, admin_secret(cluster.admin))
+    with connect(endpoint, connect_timeout=CALL_SECONDS, timeout=_STATEMENT_SECONDS) as conn:
+        create_database(conn, database, user=user, password=password)

@@ -16,8 +16,20 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.maintenance import NO_END, utc
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
-from raftctl.status.fitness_issues import data_issues, fitness_issues, forgetting_issues, notices, path_issues
-from raftctl.status.issues import APPLIER_STOPPED, NOT_ASKED, find_issues
+from raftctl.status.issues import (
+    APPLIER_STOPPED,
+    NOT_ASKED,
+    data_issues,
+    find_issues,
+    find_outsiders,
+    fitness_issues,
+    forgetting_issues,
+    notices,
+    outsider_issues,
+    path_issues,
+    vip_issues,
+    vip_row,
+)
 from raftctl.status.model import (
     MULTI_PRIMARY,
     SINGLE_PRIMARY,
@@ -34,8 +46,6 @@ from raftctl.status.model import (
     Quorum,
     RaftRow,
 )
-from raftctl.status.outsiders import find_outsiders, outsider_issues
-from raftctl.status.vip_status import vip_issues, vip_row
 
 
 class DirectAnswer(msgspec.Struct, frozen=True):

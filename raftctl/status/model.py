@@ -9,8 +9,8 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.kept import Kept
-from raftctl.cluster.readers import reader_text
+from raftctl.cluster.facts import Kept
+from raftctl.cluster.observation import reader_text
 
 SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import threading
 import time
@@ -15,18 +16,75 @@ from raftctl.client.lookup import OwnCluster, inventory_file, known_clusters
 from raftctl.client.selection import Selection, Via
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
-from raftctl.status.model import ClusterStatus, Health, MemberRow
+from raftctl.status.advice import advice
+from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode, MemberRow
 from raftctl.web import summary
-from raftctl.web.poll import Poll, Reading
-from raftctl.web.problems import Problems, problems
-from raftctl.web.since import Look, Since, since
 from raftctl.web.timeline import Item
 from raftctl.web.topology import Node, topology
-from raftctl.web.watch import OVERVIEW_SECONDS, Watch, basis_of, file_stamps, why_no_predictions
+from raftctl.web.watch import (
+    OVERVIEW_SECONDS,
+    Look,
+    Poll,
+    Reading,
+    Since,
+    Watch,
+    basis_of,
+    file_stamps,
+    since,
+    why_no_predictions,
+)
 
 STALE_SECONDS: Final = 8.0  # a round with a silent host takes 3 s, and the next one ends 4 s later
 INVENTORY_SECONDS: Final = 2.0
 CHOICE_SECONDS: Final = 3.0  # how long a slow cluster may delay the choice of the worst one
+
+_DOWN: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.MYSQLD_DOWN, IssueCode.MYSQLD_UNRESPONSIVE)
+# A command is pasted into a shell, and an issue can quote a table's name or an error. So it has only harmless
+# characters, and no flag that would answer its question for confirmation.
+_WORD: Final = r"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:help|authority|to|via|for))"
+_COMMAND: Final = re.compile(rf"`(raftctl(?: {_WORD})+)`|(?<=Run: )(raftctl(?: {_WORD})+)$")
+
+
+class Part(msgspec.Struct, frozen=True):
+    text: str
+    is_command: bool = False
+
+
+class Problem(msgspec.Struct, frozen=True):
+    code: str
+    critical: bool
+    text: list[Part]
+    advice: list[Part]
+
+
+class Problems(msgspec.Struct, frozen=True):
+    """The problems below one heading, usually a member's name."""
+
+    heading: str
+    problems: list[Problem]
+
+
+def problems(status: ClusterStatus) -> list[Problems]:
+    """Group the issues by member. The critical ones come first, then the members that are down."""
+    groups: dict[str, list[Problem]] = {}
+    for issue in sorted(status.issues, key=lambda issue: (not issue.code.critical, issue.code not in _DOWN)):
+        if issue.code is IssueCode.SINGLE_POINT_OF_FAILURE:  # its advice is `explain`, which the page shows
+            groups.setdefault("the next failure", []).append(Problem(issue.code, False, [Part(issue.text)], []))
+        else:
+            groups.setdefault(issue.member or "whole cluster", []).append(_problem(issue, status))
+    return [Problems(heading, found) for heading, found in groups.items()]
+
+
+def _problem(issue: Issue, status: ClusterStatus) -> Problem:
+    """Look for commands in the issue's text only if that is the advice. Others quote users, as a pause's reason."""
+    what = advice(issue, status)
+    return Problem(issue.code, issue.code.critical, [Part(issue.text)] if what else parts(issue.text), parts(what))
+
+
+def parts(text: str) -> list[Part]:
+    """Split raftctl's own text at its commands."""
+    pieces = _COMMAND.split(text)  # the text before a command, then the pattern's two groups
+    return [Part(piece, is_command=at % 3 > 0) for at, piece in enumerate(pieces) if piece]
 
 
 class ClusterLine(msgspec.Struct, frozen=True):

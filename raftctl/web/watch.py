@@ -5,21 +5,22 @@ from __future__ import annotations
 import dataclasses
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, Generic, TypeVar
 from urllib.parse import quote
+
+import msgspec
 
 from raftctl.client.api import CallError
 from raftctl.client.cluster import SSH_SECONDS, Cluster, open_if_possible
 from raftctl.client.selection import Selection
+from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry, Member, Phase
-from raftctl.errors import NoQuorumError, UsageError
+from raftctl.errors import NoQuorumError, RaftctlError, UsageError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
-from raftctl.status.model import ClusterStatus
-from raftctl.web.poll import Poll
-from raftctl.web.since import Look, after_look
+from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode
 from raftctl.web.timeline import Item, timeline
 
 STATUS_SECONDS: Final = 1.0  # between two rounds, as `status --watch`
@@ -33,6 +34,74 @@ RETRY_SECONDS: Final = 2.0
 _OVERVIEWS: Final = threading.BoundedSemaphore(16)  # with more at once, this machine's TLS work causes timeouts
 
 T = TypeVar("T")
+
+WANTED_SECONDS: Final = 90.0  # a browser lets a hidden tab ask only once a minute
+
+GAP_MS: Final = 10_000  # after a longer time without a look, anything may have happened
+
+
+# Since when a cluster has its health. No controller stores that. The page knows it exactly if it saw the change.
+# Otherwise it gives the earliest time that it can prove: its first look, or the history's entry for a problem that
+# still lasts.
+
+
+class Since(msgspec.Struct, frozen=True):
+    """Unless it is `exact`, the health may be older than `at_ms`."""
+
+    at_ms: int
+    exact: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class Look:
+    status: ClusterStatus
+    ended_ms: int
+    since: Since
+
+
+def after_look(before: Look | None, status: ClusterStatus, *, began_ms: int, ended_ms: int) -> Look:
+    """Return the look that follows `before`."""
+    if before is None or abs(began_ms - before.ended_ms) > GAP_MS or _is_seen(before.status) != _is_seen(status):
+        return Look(status, ended_ms, Since(began_ms, exact=False))
+    return Look(status, ended_ms, before.since if before.status.health is status.health else Since(began_ms, True))
+
+
+def _is_seen(status: ClusterStatus) -> bool:
+    """If no member answers, the fault may be this machine's."""
+    return any(row.via for row in status.members)
+
+
+def since(look: Look, history: Sequence[HistoryEntry]) -> Since:
+    if look.since.exact:
+        return look.since
+    status = look.status
+    deciding = [one for one in status.issues if one.code.critical or status.health is not Health.CRITICAL]
+    times = [at_ms for one in deciding if (at_ms := _began_ms(one, status, history)) is not None]
+    return Since(min([look.since.at_ms, *times]), exact=False)
+
+
+def _began_ms(issue: Issue, status: ClusterStatus, history: Sequence[HistoryEntry]) -> int | None:
+    if issue.code is IssueCode.PAUSED and status.pause is not None:
+        return status.pause.at_ms
+    began = None
+    for entry in history:
+        lasts = _lasts_after(issue, entry)
+        if lasts is not None:
+            began = (began or entry.at_ms) if lasts else None
+    return began
+
+
+def _lasts_after(issue: Issue, entry: HistoryEntry) -> bool | None:
+    """Whether the cluster had the issue after this entry. None if the entry does not tell."""
+    if issue.code is IssueCode.NO_PRIMARY:
+        return not entry.after
+    if issue.code is not IssueCode.NOT_IN_SYNC_SET:
+        return None
+    if entry.kind == Event.PROMOTE and "sync_set" in entry.detail:
+        return issue.member not in entry.detail["sync_set"]
+    if issue.member in entry.member.split(",") and entry.kind in (Event.SHRINK_SYNC_SET, Event.GROW_SYNC_SET):
+        return entry.kind == Event.SHRINK_SYNC_SET
+    return None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -155,3 +224,62 @@ class Watch:
         except CallError as error:
             self._closed.wait(RETRY_SECONDS)  # do not hammer a controller that is in trouble
             raise NoQuorumError(f"{member.name}: {error}") from None
+
+
+# Repeat a slow question in the background while a browser wants its answer. So no request of a browser waits for a
+# member, and ten browsers cost the cluster no more than one.
+
+
+@dataclasses.dataclass(frozen=True)
+class Reading(Generic[T]):
+    """The last answer, None before the first. `error`: why the last attempt failed; `value` is older then."""
+
+    value: T | None = None
+    error: str | None = None
+    asked_at: float = 0.0
+    asked_monotonic: float = 0.0
+
+    @property
+    def age_seconds(self) -> float:
+        """The time since the question: a slow round has its first answers from then.
+
+        The monotonic clock stops while a laptop sleeps, and the wall clock may be set back."""
+        return max(time.time() - self.asked_at, time.monotonic() - self.asked_monotonic)
+
+
+class Poll(Generic[T]):
+    """Calls `ask` with its last answer, `pause_seconds` apart, until `closed` is set or nobody calls `latest`."""
+
+    def __init__(self, ask: Callable[[T | None], T], *, pause_seconds: float, closed: threading.Event) -> None:
+        self.reading: Reading[T] = Reading()
+        self._ask = ask
+        self._pause_seconds = pause_seconds
+        self._closed = closed
+        self._lock = threading.Lock()
+        self._wanted_until = 0.0
+        self._runs = False
+
+    def latest(self) -> Reading[T]:
+        """Return at once what is known, and keep asking."""
+        with self._lock:
+            self._wanted_until = time.monotonic() + WANTED_SECONDS
+            if not self._runs:
+                threading.Thread(target=self._run, daemon=True, name="web-poll").start()
+                self._runs = True
+        return self.reading
+
+    def _run(self) -> None:
+        while self._is_wanted():
+            began = time.time(), time.monotonic()
+            try:
+                self.reading = Reading(self._ask(self.reading.value), None, *began)
+            except RaftctlError as error:
+                self.reading = dataclasses.replace(self.reading, error=str(error))
+            except Exception as error:  # noqa: BLE001 (outermost edge: the page must show a bug, not freeze)
+                self.reading = dataclasses.replace(self.reading, error=f"internal error: {error!r}")
+            self._closed.wait(self._pause_seconds)
+
+    def _is_wanted(self) -> bool:
+        with self._lock:
+            self._runs = time.monotonic() < self._wanted_until and not self._closed.is_set()
+            return self._runs

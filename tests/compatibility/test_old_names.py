@@ -13,14 +13,14 @@ import pytest
 import typer
 
 from raftctl.bootstrap.checks.finding import failure
+from raftctl.cli.app import Output
 from raftctl.cli.commands import controller
-from raftctl.cli.output import Output
 from raftctl.cli.views.render import emit
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import AddRequest, RemoveRequest, SetRequest, SwitchoverRequest
-from raftctl.controller.coordination.operations import OperationResult
+from raftctl.controller.coordination.messages import OperationResult
 from raftctl.controller.node import Node
 from raftctl.errors import UsageError
 from raftctl.migrations.old_names import todays_body

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from raftctl.cli.output import Output
+from raftctl.cli.app import Output
 from raftctl.cli.views.render import emit
 from tests.compatibility import describe
 from tests.compatibility.recorded import VERSIONS, lines, lost, newly_required, starting

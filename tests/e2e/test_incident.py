@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.monitoring.queries import best_informed
+from raftctl.monitoring.prometheus import best_informed
 from raftctl.sandbox.base import Target
 from raftctl.status.model import Health, IssueCode
 from tests.support.chromium import Browser, chromium

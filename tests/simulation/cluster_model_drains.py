@@ -5,8 +5,8 @@ from __future__ import annotations
 from raftctl.cluster import commands as c
 from raftctl.cluster.request_bodies import DrainRequest
 from raftctl.cluster.state import MAINTENANCE_VERSION
-from raftctl.planner.drain import request_drain
 from raftctl.planner.local import actions as do
+from raftctl.planner.requests import request_drain
 from raftctl.planner.semi_sync.membership import membership_rules
 from tests.simulation.cluster_model_controller import Controller
 from tests.simulation.cluster_model_members import MemberWorld

@@ -9,7 +9,7 @@ import itertools
 import random
 from typing import TYPE_CHECKING
 
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import Reader
 from raftctl.planner.local import actions as do
 
 if TYPE_CHECKING:

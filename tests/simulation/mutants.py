@@ -312,7 +312,7 @@ MUTANTS = [
 RULES = "tests/unit/planner/test_four_rules.py"
 MARKS, STUCK = "tests/unit/planner/test_high_water.py", "tests/unit/planner/test_promotion.py"
 HIGH_WATER, REHEARSAL, REPORTS = "planner/high_water.py", "planner/rehearsal.py", "planner/reports.py"
-DIAGNOSIS, PROMOTION = "planner/semi_sync/diagnosis.py", "planner/semi_sync/promotion.py"
+DIAGNOSIS, PROMOTION = "planner/semi_sync/diagnosis.py", "planner/semi_sync/leader.py"
 MUTANTS += [
     Mutant(
         "R15: erase the only copy", "mysql/erasing.py", "and not accepted:", "and False:", "tests/unit/test_erasing.py"

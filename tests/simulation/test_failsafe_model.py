@@ -26,7 +26,7 @@ from raftctl.cluster.state import ClusterState, MemberRole, Settings
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.explain import explain_loss
 from raftctl.planner.semi_sync.failover import choose
-from raftctl.planner.semi_sync.failsafe import terms_for
+from raftctl.planner.semi_sync.primary import terms_for
 from tests.support.planner_builders import a_channel, a_member, a_replica, a_report, a_state, a_view
 
 replace = msgspec.structs.replace

@@ -8,7 +8,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from tests.support.planner_builders import a_change, a_promote, a_state, applied, gtids
 

@@ -20,8 +20,8 @@ import yaml
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
 from raftctl.mysql.connection.client import Endpoint, unverified_tls
-from raftctl.sandbox.application import create_application
 from raftctl.sandbox.cluster import AnySandbox
+from raftctl.sandbox.up import create_application
 from raftctl.secret import Secret
 from tests.support.cluster_logs import Readers, commands, watched
 from tests.support.container_image import BARE_IMAGE, BASE, CALL_SECONDS, IMAGE, docker, is_there, make_images

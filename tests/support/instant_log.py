@@ -15,8 +15,8 @@ from raftctl.cluster.timers import asked_for
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Entry, EntryKind
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.committing import commit
-from raftctl.controller.coordination.operations import OperationResult
+from raftctl.controller.coordination.leader import commit
+from raftctl.controller.coordination.messages import OperationResult
 from raftctl.planner.timers import next_step
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import a_state, a_view

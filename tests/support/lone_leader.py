@@ -18,8 +18,14 @@ from raftctl.cluster.state import Member, MemberRole, Settings
 from raftctl.consensus.types import Config, RaftEvent
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import MemberList, MembersFile
-from raftctl.controller.coordination.messages import Ask, AskMember, MemberMessage, MemberQuestion, MemberRequest
-from raftctl.controller.coordination.operations import OperationResult
+from raftctl.controller.coordination.messages import (
+    Ask,
+    AskMember,
+    MemberMessage,
+    MemberQuestion,
+    MemberRequest,
+    OperationResult,
+)
 from raftctl.controller.node import Node
 from raftctl.member_files.config import Secrets
 from raftctl.raftnode.events import NodeEvent, NodeEventKind

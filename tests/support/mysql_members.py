@@ -6,13 +6,13 @@ import os
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
+from raftctl.cluster.names import ADMIN_USER, REPLICATION_USERS_LIKE
 from raftctl.mysql.accounts import REPLICATION_USER_PREFIX, create_admin, keep_accounts, remote_users, replication_user
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.connection.sessions import sessions_of
 from raftctl.mysql.replication.replica import Source, point_to, receiver_state, start_applier, start_receiver
 from raftctl.mysql.replication.semisync import become_replica, become_source
-from raftctl.mysql.users import ADMIN_USER, REPLICATION_USERS_LIKE
 from raftctl.secret import Secret
 from tests.support.mysqld import MySQLFactory, RunningMySQL
 from tests.support.waiting import wait_until

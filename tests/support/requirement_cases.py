@@ -10,7 +10,7 @@ import msgspec
 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import Engine
 from raftctl.mysql.observe.server_facts import Plugin, ReplicationChannel, ServerFacts, UserTables
 from raftctl.mysql.profile import profile_for

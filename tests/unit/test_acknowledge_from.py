@@ -14,15 +14,14 @@ from raftctl.bootstrap.existing_cluster import ineffective_settings
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
-from raftctl.controller import rollback_guard
+from raftctl.controller import main
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.operations import OperationResult
+from raftctl.controller.coordination.messages import OperationResult
 from raftctl.controller.node import Node
 from raftctl.errors import UsageError
-from raftctl.inventory.load import changed_settings, load_inventory
-from raftctl.inventory.written import written_settings
+from raftctl.inventory.load import changed_settings, load_inventory, written_settings
 from raftctl.member_files import config
 from tests.support.api_server import api
 from tests.support.bootstrap_builders import configuration
@@ -177,7 +176,7 @@ def test_release_1_0_0_reads_version_2_and_stops_at_version_3(tmp_path):
     path.write_bytes(config.dump(configuration()))
 
     async def guard(log):
-        rollback_guard.guard(path, log)
+        main.guard(path, log)
 
     def stored(settings):
         log = InstantLog(ClusterState())

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import signal
 
+from raftctl.hosts.local_services import START_SECONDS, START_SECONDS_MAX, UnitRestarter
 from raftctl.hosts.services import Unit
-from raftctl.hosts.unit_restarter import START_SECONDS, START_SECONDS_MAX, UnitRestarter
 
 
 class Services:

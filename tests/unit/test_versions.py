@@ -14,7 +14,7 @@ from raftctl.bootstrap.existing_cluster import newest_state, refuse_later_cluste
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import from_json, unpack
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import MemberRole
 from raftctl.cluster.versions import CLUSTER_VERSION, wrap
 from raftctl.consensus.types import Entry, EntryKind
@@ -24,7 +24,7 @@ from raftctl.errors import LaterFormatError
 from raftctl.formats import FORMAT
 from raftctl.member_files import clone_mark, config, incarnation
 from raftctl.planner.refusal import Reason
-from raftctl.planner.versions import raise_version
+from raftctl.planner.requests import raise_version
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import FORMAT_VERSION, encode_record, read_log
 from raftctl.sandbox import layout

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from raftctl.bootstrap.checks.finding import Finding, Severity, passed
-from raftctl.cluster.state import Engine, MemberRole
-from raftctl.inventory.model import InventoryHost
+from raftctl.bootstrap.checks.finding import Finding, Severity, failure, passed, warning
+from raftctl.bootstrap.checks.host_facts import HostFacts
+from raftctl.cluster.state import ClusterState, Engine, MemberRole
+from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import profile_for
+from raftctl.mysql.requirements.replication import own_filters
 from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
 from raftctl.mysql.requirements.settings import CAN_WAIT, RESTART
 from raftctl.mysql.requirements.table import violations
@@ -87,3 +89,35 @@ def _passes(server: Server) -> Iterator[Finding]:
 
 def _values(server: Server, names: Iterable[str]) -> str:
     return ", ".join(f"{name} {server.value(name, '?')}" for name in names)
+
+
+# Check what a running cluster would lose by an upgrade from a release that ignored filters.
+
+
+def check_upgrade(cluster: ClusterInventory, facts: Mapping[str, HostFacts], state: ClusterState) -> list[Finding]:
+    """Name the replicas that become unfit. Fail if writes would then wait."""
+    if state.engine is not Engine.SEMI_SYNC:
+        return []
+    servers = [
+        server_of(cluster.host(name), mysql, state.engine, is_set_up=True)
+        for name in state.data_members
+        if name in facts and (mysql := facts[name].mysql)
+    ]
+    replicas = [server for server in servers if server.name != state.primary]
+    unfit = [f"{one.name} ({', '.join(found)})" for one in replicas if (found := _filters(one, Others(servers)))]
+    if not unfit:
+        return []
+    stops = state.settings.durability_policy == "strict" and len(replicas) - len(unfit) < state.required_acks
+    what = f"after the upgrade, these replicas neither acknowledge nor are promoted: {', '.join(unfit)}"
+    fix = "remove these settings first, and rebuild each replica that lacks rows: see docs/by-hand.md"
+    if stops:
+        return [failure(cluster.name, "upgrade", f"{what}. So all writes would stop", fix)]
+    return [warning(cluster.name, "upgrade", what, fix)]
+
+
+def _filters(server: Server, others: Others) -> list[str]:
+    """`replica_skip_errors` counts even if all members have it: bootstrap removes it from one after the other."""
+    skipped = server.value("replica_skip_errors")
+    return sorted(own_filters(server, others)) + (
+        [f"replica_skip_errors = {skipped}"] if skipped not in ("", "OFF") else []
+    )

@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli.app import Output
 from raftctl.cli.commands.history import why_given_up
-from raftctl.cli.completion import members
 from raftctl.cli.confirmation import DryRun, Yes, approved, require_a_name
-from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
+from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import line, result
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError

@@ -6,9 +6,8 @@ from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 import typer
 
-from raftctl.cli.app import Command
+from raftctl.cli.app import Command, Output
 from raftctl.cli.options import CommandLineError, Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views.render import emit
 from raftctl.errors import RaftctlError, UsageError
 from raftctl.migrations.old_names import check_arguments

@@ -13,10 +13,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raftctl.cli.app import App
+from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 
@@ -162,9 +161,9 @@ def _in_editor(text: bytes) -> bytes:
 
 def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms: bool = False) -> None:
     """`confirms`: look whether the replicas follow `acknowledge_from: disk`, also if it was set earlier."""
-    from raftctl.client.acknowledging import wait_until_synced
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import require_operator
+    from raftctl.client.waiting import wait_until_synced
     from raftctl.cluster.request_bodies import SettingsRequest
     from raftctl.cluster.state import FIRST_CLUSTER_VERSION
     from raftctl.cluster.timers import version_for

@@ -145,7 +145,7 @@ def release_vip(config: Config) -> None:
 def notify_test(config: Config) -> None:
     """Send a test message to this host's receivers. Print each one's error as JSON."""
     from raftctl.cluster.codec import to_json
-    from raftctl.controller.notifications.trial import send_trial
+    from raftctl.controller.notifications.receivers import send_trial
 
     typer.echo(to_json(send_trial(config)))
 

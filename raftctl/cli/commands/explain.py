@@ -6,9 +6,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.completion import members
-from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
+from raftctl.cli.app import Output
+from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, console, table
 from raftctl.errors import UsageError

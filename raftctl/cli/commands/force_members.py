@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.completion import members
 from raftctl.cli.confirmation import DryRun, require_a_name, say_plan, show_plan
-from raftctl.cli.options import Options, with_options
+from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError, RefusedError, UsageError

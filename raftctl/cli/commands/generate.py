@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raftctl.cli.app import App
+from raftctl.cli.app import App, Output
 from raftctl.cli.options import Options, seconds, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views.render import emit
 from raftctl.errors import UsageError
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views import render
 from raftctl.cluster.events import Event
 from raftctl.errors import NoQuorumError, of_member

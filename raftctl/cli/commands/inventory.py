@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
+from raftctl.cli.app import Output
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views.render import Cell, Column, console, emit, line, table
 from raftctl.errors import HostError
 
@@ -35,8 +35,7 @@ def inventory(options: Options) -> None:
 
     Example: raftctl inventory -i hosts.ini
     """
-    from raftctl.inventory.load import find_inventory, load_inventory
-    from raftctl.inventory.written import written_settings
+    from raftctl.inventory.load import find_inventory, load_inventory, written_settings
 
     found = load_inventory(find_inventory(options.inventory, ignored=options.say_ignored))
     chosen = [found.cluster(options.cluster)] if options.cluster else found.clusters.values()

@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.completion import members
-from raftctl.cli.options import Options, Since, with_options
-from raftctl.cli.output import Output
+from raftctl.cli.app import Output
+from raftctl.cli.options import Options, Since, members, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.render import console, emit
 from raftctl.errors import HostError, NoQuorumError

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import sys
+import time
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.confirmation import approved
-from raftctl.cli.output import Output
+from raftctl.cli.app import Output
+from raftctl.cli.confirmation import DryRun, approved, show_plan
+from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views import render
-from raftctl.errors import RefusedError, UsageError
+from raftctl.cli.views.render import result
+from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.status.model import ClusterStatus
@@ -23,6 +26,17 @@ For = Annotated[
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Reason, shown in status and history.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask, even if the cluster version rises.")]
 NeverAsks = Annotated[bool, typer.Option("--yes", "-y", hidden=True)]  # accepted for consistency
+
+if TYPE_CHECKING:
+    from raftctl.client.cluster import Cluster
+    from raftctl.status.model import MemberRow
+
+POLL_SECONDS = 0.1
+
+Name = Annotated[str, typer.Argument(metavar="NAME", autocompletion=members, help="The member, as in the inventory.")]
+
+if TYPE_CHECKING:
+    from raftctl.status.model import ClusterStatus
 
 
 def seconds_of(duration: str | None) -> float:
@@ -61,3 +75,125 @@ def confirm_rise(steps: list[str], output: Output, *, yes: bool) -> None:
         approved("Raise the cluster version?", steps, output, yes=False)
     elif steps:
         render.line(steps[0], "yellow", label="warning: ", file=sys.stderr)
+
+
+# `raftctl member drain` and `undrain`: maintenance on one member.
+
+
+@with_options
+def drain(
+    options: Options, name: Name, duration: For = None, reason: Reason = "", dry_run: DryRun = False, yes: Yes = False
+) -> None:
+    """Take a replica out of service for a backup or other work.
+
+    It gets no reads, and is promoted only if no other member can be. raftctl does not start its applier if you stop
+    it. The command refuses if writes would stop without this member. Run it again to change the end.
+
+    Example: raftctl member drain db3 --for 2h
+    """
+    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.client.wording import drain_text
+    from raftctl.cluster.request_bodies import DrainRequest
+
+    seconds, timeout = seconds_of(duration), options.timeout or DECISION_SECONDS
+    cluster = open_cluster(options)
+    now = cluster.require_quorum(options.timeout)
+    name = cluster.inventory.full_name(name, (row.name for row in now.members))
+    body, rise = DrainRequest(name=name, seconds=seconds, reason=reason, by=requester()), version_steps(now)
+    plan = [*cluster.post(now, "/v1/members/drain?dry_run=1", body, timeout)["plan"], *rise]
+    if dry_run:
+        show_plan(plan, options.output)
+        return
+    confirm_rise(rise, options.output, yes=yes)
+    row = _once_known(cluster, name, cluster.post(now, "/v1/members/drain", body, timeout)["index"], timeout)
+    _report(options, row, "drain", drain_text(row) if row.drained_until else f"the drain of {name} has ended already")
+
+
+@with_options
+def undrain(options: Options, name: Name, dry_run: DryRun = False, yes: NeverAsks = False) -> None:  # noqa: ARG001
+    """End a drain: the member gets reads, and its applier is started.
+
+    Example: raftctl member undrain db3
+    """
+    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.cluster.request_bodies import UndrainRequest
+
+    timeout, cluster = options.timeout or DECISION_SECONDS, open_cluster(options)
+    now = cluster.require_quorum(options.timeout)
+    name = cluster.inventory.full_name(name, (row.name for row in now.members))
+    path, body = "/v1/members/undrain", UndrainRequest(name=name, by=requester())
+    version_steps(now)  # refuses if the leader may be too old to know the path
+    if dry_run:
+        show_plan(cluster.post(now, f"{path}?dry_run=1", body, timeout)["plan"], options.output)
+        return
+    row = _once_known(cluster, name, cluster.post(now, path, body, timeout)["index"], timeout)
+    _report(options, row, "undrain", f"{name} is not drained")
+
+
+def _once_known(cluster: Cluster, name: str, index: int, seconds: float) -> MemberRow:
+    """Wait until the member's own controller knows the change: a backup tool may stop the applier right afterwards."""
+    deadline = time.monotonic() + seconds
+    while True:
+        row = next((row for row in cluster.status(seconds).members if row.name == name), None)
+        if row is not None and (row.raft.applied_index is None or row.raft.applied_index >= index):
+            return row
+        if time.monotonic() >= deadline:
+            text = f"the change is decided, but {name}'s controller has not learned of it"
+            raise RaftctlError(text, hint="see `raftctl status`")
+        time.sleep(POLL_SECONDS)
+
+
+def _report(options: Options, row: MemberRow, change: str, text: str) -> None:
+    value = {"member": row.name, "change": change, "done": True, "text": text, "drained_until": row.drained_until}
+    result([text], value, options.output)
+
+
+# `raftctl pause` and `raftctl resume`: stop and restart automatic failover.
+
+
+@with_options
+def pause(
+    options: Options, duration: For = None, reason: Reason = "", dry_run: DryRun = False, yes: Yes = False
+) -> None:
+    """Stop automatic failover, for a time or until `resume`.
+
+    Use it for maintenance. It affects the whole cluster. Manual switchover and failover still work. Run it again to
+    change the end.
+
+    Example: raftctl pause --for 2h --reason "new switch"
+    """
+    _change(options, paused=True, seconds=seconds_of(duration), reason=reason, dry_run=dry_run, yes=yes)
+
+
+@with_options
+def resume(options: Options, dry_run: DryRun = False, yes: NeverAsks = False) -> None:
+    """Allow automatic failover again after `raftctl pause`.
+
+    Example: raftctl resume
+    """
+    _change(options, paused=False, seconds=0.0, reason="", dry_run=dry_run, yes=yes)
+
+
+def _change(options: Options, *, paused: bool, seconds: float, reason: str, dry_run: bool, yes: bool) -> None:
+    from raftctl.client.cluster import open_cluster, requester
+    from raftctl.cluster.request_bodies import PauseRequest
+    from raftctl.inventory.fields import format_duration
+
+    cluster = open_cluster(options)
+    now = cluster.require_quorum(options.timeout)
+    length, rise = (f" for {format_duration(seconds)}", version_steps(now)) if seconds else ("", [])
+    done = f"automatic failover of {cluster.name} is {'paused' if paused else 'not paused'}{length}"
+    changes = now.paused != paused or bool(seconds or (now.pause and now.pause.until))
+    if dry_run:
+        step = f"{'pause' if paused else 'resume'} automatic failover of {cluster.name}{length}"
+        show_plan([step, *rise] if changes else [f"nothing to do: {done}{_since(now)}"], options.output)
+        return
+    if changes:
+        confirm_rise(rise, options.output, yes=yes)
+        body = PauseRequest(by=requester(), reason=reason, seconds=seconds or None)
+        cluster.post(now, "/v1/pause" if paused else "/v1/resume", body, options.timeout or DECISION_SECONDS)
+    result([done + ("" if changes else _since(now))], {"paused": paused, "changed": changes}, options.output)
+
+
+def _since(now: ClusterStatus) -> str:
+    return f" already, by {now.pause.by}: {now.pause.reason or 'no reason given'}" if now.pause else ""

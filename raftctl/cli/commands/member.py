@@ -12,14 +12,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.app import App
-from raftctl.cli.commands import drain
+from raftctl.cli.app import App, Output
+from raftctl.cli.commands import maintenance
 from raftctl.cli.commands.bootstrap import show_findings
-from raftctl.cli.commands.drain import Name
 from raftctl.cli.commands.history import why_given_up
+from raftctl.cli.commands.maintenance import Name
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
@@ -277,8 +276,8 @@ def set_(
     request.report(f"{name} now has {', '.join(changes)}: change the inventory too")
 
 
-app.command()(drain.drain)
-app.command()(drain.undrain)
+app.command()(maintenance.drain)
+app.command()(maintenance.undrain)
 
 
 def _parse_changes(changes: list[str]) -> dict[str, str | int]:

@@ -6,9 +6,8 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
-from raftctl.cli.app import App
+from raftctl.cli.app import App, Output
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views.render import Cell, Column, console, emit, line, table
 from raftctl.errors import HostError, RaftctlError, UsageError
 
@@ -75,7 +74,7 @@ def _from_here(cluster: ClusterInventory, wanted: Receivers) -> list[Result]:
     import socket
     import time
 
-    from raftctl.controller.notifications.sending import send_to_all
+    from raftctl.controller.notifications.receivers import send_to_all
     from raftctl.inventory.notify_settings import url_name
     from raftctl.notifications.wording import trial
 
@@ -85,7 +84,7 @@ def _from_here(cluster: ClusterInventory, wanted: Receivers) -> list[Result]:
 
 
 def _from_this_member(cluster: ClusterInventory) -> list[Result]:
-    from raftctl.controller.notifications.trial import send_trial
+    from raftctl.controller.notifications.receivers import send_trial
     from raftctl.member_files.config import load
 
     me = load(cluster.path).node

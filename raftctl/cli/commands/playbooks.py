@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import typer
 
+from raftctl.cli.app import Output
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.shipped import SHARE
 from raftctl.cli.views.render import emit
 from raftctl.errors import UsageError

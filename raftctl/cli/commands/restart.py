@@ -12,9 +12,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from raftctl.cli.commands.change_primary import CHANGE_SECONDS, carry_out
-from raftctl.cli.completion import members
 from raftctl.cli.confirmation import DryRun, Yes, approved
-from raftctl.cli.options import Options, with_options
+from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import line, result
 from raftctl.client.selection import Via

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftctl.cli.app import Output
 from raftctl.cli.options import Options, seconds, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views import render
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
+from raftctl.cli.app import Output
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.output import Output
 from raftctl.cli.views import render
 
 Port = Annotated[

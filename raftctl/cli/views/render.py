@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TextIO
 
-from raftctl.cli.output import Output
+from raftctl.cli.app import Output
 from raftctl.cli.shipped import locations, with_paths
 from raftctl.cli.views.advised import has_command, with_selection
 from raftctl.controller.process.log_lines import printable

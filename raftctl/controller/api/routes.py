@@ -9,11 +9,13 @@ import asyncio
 import http
 import logging
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any, Final
 
-from raftctl.cluster.codec import to_json
-from raftctl.cluster.commands import AnyCommand, InitCluster, PauseFailover, ResumeFailover
+import msgspec
+
+from raftctl.cluster.codec import from_json, to_json
+from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, PauseFailover, ResumeFailover
 from raftctl.cluster.facts import MemberFacts, Outlook
 from raftctl.cluster.request_bodies import (
     AddRequest,
@@ -25,31 +27,32 @@ from raftctl.cluster.request_bodies import (
     RejoinRequest,
     RemoveRequest,
     SetRequest,
+    SettingsRequest,
     SwitchoverRequest,
     UndrainRequest,
 )
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Member
 from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
 from raftctl.controller.api.http_server import web
-from raftctl.controller.api.requests import is_dry_run, read_body, read_settings, refuse_parameters, what_is_foreign
 from raftctl.controller.api.role import RoleWatch, is_healthy_replica
-from raftctl.controller.coordination import introductions
+from raftctl.controller.coordination import known_members
 from raftctl.controller.coordination.known_members import MemberList
 from raftctl.controller.coordination.leader import OUTLOOK_SECONDS
-from raftctl.controller.coordination.messages import PreStop
-from raftctl.controller.coordination.operations import (
+from raftctl.controller.coordination.messages import (
     NO_QUORUM,
     NOT_LEADER,
     OUTCOME_UNKNOWN,
     OperationResult,
+    PreStop,
     no_quorum,
     refused,
 )
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.inventory.fields import parse_duration
-from raftctl.migrations.old_names import with_old_fields
+from raftctl.member_files.config import ControllerConfig
+from raftctl.migrations.old_names import todays_body, with_old_fields
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import outlook_of_answers
 from raftctl.planner.reports import news
@@ -76,6 +79,9 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
     "/v1/members/drain": DrainRequest,
     "/v1/members/undrain": UndrainRequest,
 }
+
+BODY_SECONDS: Final = 10.0
+_DRY_RUN: Final = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 
 
 class Api:
@@ -105,7 +111,7 @@ class Api:
                 web.post("/v1/settings", self.settings),
                 web.post("/v1/commands/init", self.init),
                 web.post("/v1/pre-stop", self.pre_stop),
-                web.post(introductions.PATH, self.introduce),
+                web.post(known_members.PATH, self.introduce),
             ]
         )
         app.on_startup.append(self._roles.start)
@@ -249,7 +255,7 @@ class Api:
         node, connection = self._node, request.get_extra_info("ssl_object")
         if (sender := peer_subject(connection)) is None:
             return _answer(401, reason="no-certificate", text="this path needs a client certificate of the cluster")
-        me, issued_at = Subject(node.name, node.config.member.uid), introductions.issued_at(connection)
+        me, issued_at = Subject(node.name, node.config.member.uid), known_members.issued_at(connection)
         if not node.raft.status().leader:
             member_list = await read_body(request, MemberList)
             if node.known.introduced(member_list, me=me, sender=sender, issued_at=issued_at):
@@ -324,3 +330,68 @@ def _outcome(result: OperationResult) -> web.Response:
 
 def _refused(result: OperationResult) -> web.Response:
     return _json(result, status={NO_QUORUM: 503, OUTCOME_UNKNOWN: 504}.get(result.reason, 409))
+
+
+# Read and check API requests. An invalid request changes nothing.
+
+
+async def read_body(request: web.Request, kind: type[Any]) -> Any:
+    """Read the body as `kind`. Raises HTTPBadRequest or HTTPRequestTimeout."""
+    try:
+        async with asyncio.timeout(BODY_SECONDS):
+            body = await request.read()
+    except TimeoutError:
+        raise web.HTTPRequestTimeout(text=f"the request body did not arrive within {BODY_SECONDS:g} s") from None
+    try:
+        return from_json(todays_body(request.path, body or b"{}", kind.__struct_fields__), kind)
+    except (msgspec.DecodeError, ValueError) as error:
+        raise web.HTTPBadRequest(text=str(error)) from None
+
+
+class _NamedSettings(msgspec.Struct):
+    settings: dict[str, msgspec.Raw]
+
+
+async def read_settings(request: web.Request, state: ClusterState) -> ChangeSettings:
+    """Read a change of the settings. Raises the same errors as `read_body`.
+
+    A client that is older than a setting leaves it out, and must not reset it: the setting keeps its value."""
+    body: SettingsRequest = await read_body(request, SettingsRequest)
+    named: Collection[str] = from_json(await request.read(), _NamedSettings).settings
+    kept = {name: getattr(state.settings, name) for name in SETTING_VERSIONS if name not in named}
+    is_stale = bool(kept) and body.replaces != state.settings_number  # `kept` is from other settings than it replaces
+    settings = msgspec.structs.replace(body.settings, **kept)
+    return ChangeSettings(by=body.by, replaces=-1 if is_stale else body.replaces, settings=settings)
+
+
+def is_dry_run(request: web.Request) -> bool:
+    """Whether the request has `?dry_run=1`. Raises HTTPBadRequest for an unknown value."""
+    refuse_parameters(request, "dry_run")
+    given = ",".join(request.query.getall("dry_run", ["0"])).lower()
+    if given not in _DRY_RUN:
+        raise web.HTTPBadRequest(text=f"dry_run must be one of {', '.join(_DRY_RUN)}")
+    return _DRY_RUN[given]
+
+
+def refuse_parameters(request: web.Request, *known: str) -> None:
+    """Raise HTTPBadRequest if the request has a parameter that is not in `known`."""
+    if unknown := sorted(set(request.query) - set(known)):
+        raise web.HTTPBadRequest(text=f"unknown parameter: {', '.join(unknown)}")
+
+
+def what_is_foreign(command: InitCluster, config: ControllerConfig) -> str:
+    """Return how `command` differs from this controller's configuration, "" if it does not.
+
+    The cluster name, members and Raft timeouts must match, because Raft already runs with these values."""
+    if command.cluster != config.cluster:
+        return f"this controller belongs to the cluster {config.cluster}"
+    if {_identity(m) for m in command.members} != {_identity(m) for m in config.peers.values()}:
+        return f"the members or their addresses do not match. This controller has: {', '.join(sorted(config.peers))}"
+    times = (config.raft.election_timeout, config.raft.heartbeat_interval)
+    if (command.settings.election_timeout, command.settings.heartbeat_interval) != times:
+        return f"the controllers of {config.cluster} are configured with other Raft timeouts"
+    return ""
+
+
+def _identity(member: Member) -> tuple[str, ...]:
+    return member.name, member.role.value, member.raft, member.api, member.mysql or ""

@@ -9,10 +9,9 @@ from collections.abc import Callable
 import msgspec
 
 from raftctl.controller.coordination import messages
+from raftctl.controller.coordination.calls import LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.known_members import KnownMembers, MemberList
-from raftctl.controller.coordination.leader_requests import LeaderRequests
-from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.process.tasks import in_background
 from raftctl.planner.reports import awaits_last_writes

@@ -19,8 +19,7 @@ import msgspec
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event, Severity
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.messages import MemberRequest, WriteHistory
-from raftctl.controller.coordination.operations import NO_QUORUM, OperationResult
+from raftctl.controller.coordination.messages import NO_QUORUM, MemberRequest, OperationResult, WriteHistory
 from raftctl.controller.process.tasks import wait_for
 
 ENTRIES_MAX: Final = 200  # the oldest are dropped; they are in this host's log file too

@@ -9,18 +9,26 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import AnyCommand, LearnCertificate, Lockout, Record
+from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, Outlook
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
-from raftctl.cluster.timers import with_times
+from raftctl.cluster.timers import version_for, with_times
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.committing import commit
-from raftctl.controller.coordination.messages import LeaseGrant, MemberRequest, PreStop, ShowCertificate, WriteHistory
-from raftctl.controller.coordination.operations import OperationResult, refused
+from raftctl.controller.coordination.messages import (
+    LeaseGrant,
+    MemberRequest,
+    OperationResult,
+    PreStop,
+    ShowCertificate,
+    WriteHistory,
+    refused,
+    rejected,
+)
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import outlook
@@ -30,8 +38,8 @@ from raftctl.planner.local.pacing import ReadmissionBackoff
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
-from raftctl.planner.requests import RequestPlan, plan_request, plan_stop
-from raftctl.planner.timers import next_step
+from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, raise_version
+from raftctl.planner.timers import next_step, refuse_change
 from raftctl.planner.view import ClusterView
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 
@@ -315,3 +323,24 @@ def _signed(record: Record, member: str) -> Record:
         kind, why = record.kind[:KIND_LENGTH_MAX], record.why[:WHY_LENGTH_MAX] + "..."
         record = msgspec.structs.replace(record, kind=kind, why=why, detail={})
     return msgspec.structs.replace(record, by=member)
+
+
+async def commit(log: ClusterLog, command: AnyCommand, view: Callable[[], ClusterView]) -> OperationResult:
+    """Carry out the command. If it needs a higher cluster version, raise that first.
+
+    Raises NotLeader, ProposalLost and TimeoutError."""
+    state, version = log.state, command.needs_version
+    if isinstance(command, ChangeSettings):
+        if refusals := refuse_change(state, command.settings):
+            return refused(refusals)
+        version = version_for(state, command.settings)
+    if version > state.cluster_version and not isinstance(command, InitCluster):
+        # The version never falls, so it must not rise for a change that fails anyway.
+        if rejection := apply(msgspec.structs.replace(state, cluster_version=version), command, 0)[1].rejection:
+            return rejected(rejection)
+        if isinstance(rise := raise_version(state, view(), version, by=command.by), list):
+            return refused(rise)
+        await log.propose(rise)
+    if rejection := (await log.propose(command)).rejection:
+        return rejected(rejection)
+    return OperationResult(applied=True, index=log.applied_index)

@@ -17,6 +17,7 @@ from typing import Final
 from raftctl.client.api import split_address
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.events import Event
+from raftctl.cluster.names import FENCER_USER
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
@@ -25,7 +26,6 @@ from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, Password, connect
-from raftctl.mysql.users import FENCER_USER
 from raftctl.planner.engines import rules_for
 
 logger = logging.getLogger(__name__)

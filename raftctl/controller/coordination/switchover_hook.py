@@ -18,8 +18,7 @@ from raftctl.cluster.request_bodies import PlannedRequest, RemoveRequest, Switch
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.hooks import Hooks, mysql_address
 from raftctl.controller.coordination.leader import Leader
-from raftctl.controller.coordination.messages import PlannedSwitchover
-from raftctl.controller.coordination.operations import OperationResult, refused
+from raftctl.controller.coordination.messages import OperationResult, PlannedSwitchover, refused
 from raftctl.hosts.hook_launcher import SPARE_SECONDS
 from raftctl.planner.refusal import Reason, Refusal
 

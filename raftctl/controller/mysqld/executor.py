@@ -13,6 +13,7 @@ from typing import Final
 
 from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
@@ -39,7 +40,6 @@ from raftctl.mysql.profile import EngineProfile, profile_for
 from raftctl.mysql.replication import clone, replica, semisync
 from raftctl.mysql.replication.clone import AfterClone
 from raftctl.mysql.replication.replica import Source
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Answer
 from raftctl.secret import Secret

@@ -15,10 +15,9 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import MySQLObservation, Reader
 from raftctl.errors import MySQLError
-from raftctl.hosts.dying_process import is_dying, watch_threads
+from raftctl.hosts.held_process import is_dying, watch_threads
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, connect_aside
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.group.plugin import avoid_privilege_lock, read_view

@@ -35,10 +35,9 @@ from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantWatch
 from raftctl.controller.watchers.errant_repair import HarmlessWatch
 from raftctl.controller.watchers.failsafe import FailsafeKeeper
-from raftctl.controller.watchers.first_write import record_first_write
 from raftctl.controller.watchers.fitness import FitnessWatch
 from raftctl.controller.watchers.kept_data import Keeper
-from raftctl.controller.watchers.progress import ProgressWatch
+from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
 from raftctl.controller.watchers.rehearsals import Rehearsals
 from raftctl.controller.watchers.server_certificates import AuthorityFiles, CertificateWatch
 from raftctl.errors import HostError, MySQLError
@@ -48,11 +47,11 @@ from raftctl.mysql.group.plugin import prove_commit
 from raftctl.mysql.observe.files import ServerFiles, directories_of
 from raftctl.mysql.replication.clone import CloneProgress
 from raftctl.planner.engines import MysqldRules, rules_for
-from raftctl.planner.group.overtaken import why_to_end
+from raftctl.planner.group.memory import why_to_end
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.local.pace import STEADY_SECONDS
+from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.reports import news

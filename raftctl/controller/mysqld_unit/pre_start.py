@@ -42,7 +42,7 @@ from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable, open_binlog
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication import clone_leftovers
-from raftctl.planner.pre_start import Start, Wait
+from raftctl.planner.plans import Start, Wait
 
 POLL_SECONDS: Final = 0.05
 _UUID_BYTES: Final = 4096  # maximum size of auto.cnf

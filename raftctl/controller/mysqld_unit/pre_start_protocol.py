@@ -14,7 +14,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.formats import to_stored
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.planner.pre_start import Start, Wait
+from raftctl.planner.plans import Start, Wait
 
 SOCKET = "pre-start.sock"
 OPEN = "skip-pre-start"  # a person creates this file to skip the wait once

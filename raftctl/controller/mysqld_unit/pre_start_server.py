@@ -29,7 +29,7 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
 )
 from raftctl.errors import MySQLError
 from raftctl.planner.engines import rules_for
-from raftctl.planner.pre_start import Compare, Start, Wait
+from raftctl.planner.plans import Compare, Start, Wait
 
 logger = logging.getLogger(__name__)
 

@@ -16,22 +16,26 @@ from pathlib import Path
 from typing import Final
 
 from raftctl import tls
-from raftctl.client.api import ApiClient, CallError
+from raftctl.client.api import ApiClient, CallError, split_address
 from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.group import members_needed, present_members
+from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
-from raftctl.controller.mysqld_unit import last_secondary
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local_services import local_services
 from raftctl.hosts.services import Unit, pause
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
-from raftctl.mysql.connection.client import connect
+from raftctl.mysql import fencing
+from raftctl.mysql.connection.certificates import expect
+from raftctl.mysql.connection.client import Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.group import plugin
+from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.probe import observe
-from raftctl.mysql.users import ADMIN_USER, FENCER_USER
 
 CALL_SECONDS: Final = 2.0
 POLL_SECONDS: Final = 0.1
@@ -143,7 +147,7 @@ class _PlannedStop:
         with contextlib.suppress(RaftctlError):
             self._state = self._facts().state  # a switchover may have changed it
         password = load_secrets(self._config.secrets_file).password(FENCER_USER)
-        return last_secondary.stop_writes(self._state, self._config.node, self._endpoint, password)
+        return stop_writes(self._state, self._config.node, self._endpoint, password)
 
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.
@@ -206,3 +210,40 @@ class _PlannedStop:
 def _wait(condition: Callable[[], bool], deadline: float, complaint: str) -> None:
     while not condition():
         pause(deadline, complaint, seconds=POLL_SECONDS)
+
+
+# Before a planned stop leaves a MySQL group with too few members, stop the group's writes (`strict`). The primary's
+# controller does that too, but only after the member has left. It also allows writes again.
+
+
+def primaries_to_close(state: ClusterState, me: str, group: GroupView) -> list[str]:
+    """Return the members that must stop their writes before `me` leaves `group`."""
+    is_needed = group.state is GroupState.ONLINE and present_members(group) == members_needed(state)
+    if state.settings.durability_policy != "strict" or state.phase is not Phase.STEADY or not is_needed:
+        return []
+    primaries = {member.address for member in group.members if member.is_primary and group.has_majority}
+    return [name for name in state.data_members if name != me and state.members[name].mysql in primaries]
+
+
+def stop_writes(state: ClusterState, me: str, own: Endpoint, fencer_password: Password) -> str:
+    """Make the primary read-only if it needs this member. Return what was done, "" if nothing."""
+    closed = []
+    try:
+        with connect(own, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+            group = read_view(conn)
+    except MySQLError:
+        return ""  # a mysqld that does not answer cannot leave its group either
+    for name in primaries_to_close(state, me, group):
+        if (certificate := state.certificates.get(name)) is None:
+            continue
+        host, port = split_address(state.members[name].mysql or "")
+        there = Endpoint(user=FENCER_USER, password=fencer_password, host=host, port=port, tls=expect(certificate))
+        try:
+            with connect(there, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+                if fencing.is_read_only(conn, timeout=CALL_SECONDS):
+                    continue  # a person may want that. The controller undoes only what this account has set
+                if fencing.set_super_read_only(conn, timeout=CALL_SECONDS):
+                    closed.append(name)
+        except MySQLError as error:
+            return f"too few members stay in the group, and {name} cannot be made read-only: {error}"
+    return f"too few members stay in the group: writes stop on {', '.join(closed)}" if closed else ""

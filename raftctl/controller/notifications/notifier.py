@@ -15,22 +15,20 @@ from typing import Final
 
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, Outlook
+from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MySQLState, Outlook
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.node import Node
-from raftctl.controller.notifications.outages import Outages
 from raftctl.controller.notifications.outbox import Outbox
 from raftctl.controller.notifications.receivers import Receiver, receivers_of
 from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import ROUND_SECONDS, rest, wait_for
 from raftctl.inventory.notify_settings import Receivers
-from raftctl.notifications import marks, wording
+from raftctl.notifications import from_history, wording
 from raftctl.notifications.from_status import BRIEF_SECONDS
 from raftctl.notifications.model import Message
-from raftctl.notifications.quorum import QuorumTeller
-from raftctl.notifications.scheduler import Look, Teller
-from raftctl.planner.reports import news
+from raftctl.notifications.scheduler import Look, QuorumTeller, Teller
+from raftctl.planner.reports import ReportBook, news
 from raftctl.status.build import Answer, build_status
 
 logger = logging.getLogger(__name__)
@@ -45,6 +43,8 @@ START_SECONDS: Final = 15.0  # hosts that start together have this long to find 
 GATHER_SECONDS: Final = 2.0  # one history entry stands for the deliveries that end within this time
 RETRY_SECONDS: Final = 10.0
 _CALM: Final = (Phase.STEADY, Phase.PREPARING)
+
+EPOCHS_MAX: Final = 20
 
 
 async def notify(node: Node, wanted: Receivers) -> None:
@@ -127,7 +127,7 @@ class Notifier:
     async def _tell_as_the_leader(self) -> None:
         node, now = self._node, clock.now()
         if not self._tellers:
-            stored = marks.stored_marks(node.state.history, self._outboxes, _wall_ms())
+            stored = from_history.stored_marks(node.state.history, self._outboxes, _wall_ms())
             self._tellers = {name: Teller(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()}
             self._term, self._looked = node.raft.status().term, (None, -math.inf)
         latest = self._news(now)
@@ -145,7 +145,7 @@ class Notifier:
             before = teller.mark
             if message := teller.step(look):
                 self._outboxes[name].add(message, before)
-        if marks.needs_marks(look.history):
+        if from_history.needs_marks(look.history):
             self._store.set()
 
     def _news(self, now: float) -> object:
@@ -205,7 +205,7 @@ class Notifier:
             while clock.now() < until and any(box.is_trying for box in self._outboxes.values()):  # noqa: ASYNC110
                 await asyncio.sleep(ROUND_SECONDS / 5)
             self._store.clear()
-            is_needed = self._unstored or marks.needs_marks(self._node.state.history)
+            is_needed = self._unstored or from_history.needs_marks(self._node.state.history)
             if is_needed and self._tellers and self._node.leader.is_current:
                 await self._store_marks()
                 await asyncio.sleep(RETRY_SECONDS)  # a receiver that catches up must not fill the history
@@ -216,7 +216,7 @@ class Notifier:
         why = f"notifications go to {', '.join(told)}"
         if sent:
             why = f"sent to {', '.join(sent)}: {wording.title(max(sent.values(), key=lambda one: len(one.events)))}"
-        epoch, detail = node.state.epoch, marks.as_detail(told)
+        epoch, detail = node.state.epoch, from_history.as_detail(told)
         record = Record(kind=Event.NOTIFIED, member=node.name, epoch=epoch, why=why, detail=detail)
         if (await node.commit(record)).applied:
             self._unstored = {name: one for name, one in self._unstored.items() if sent.get(name) is not one}
@@ -224,3 +224,34 @@ class Notifier:
 
 def _wall_ms() -> int:
     return int(time.time() * 1000)
+
+
+# Measure how long the primary had failed before its failover began. The history has only the time after that.
+
+
+class Outages:
+    """`noticed` has these seconds by the epoch that then began, for the changes that this controller has led."""
+
+    def __init__(self, book: ReportBook) -> None:
+        self.noticed: dict[int, float] = {}
+        self._book = book
+        self._worked: tuple[str, float] | None = None  # the primary, and when it last worked
+        self._works = False
+
+    def watch(self, primary: str, now: float) -> None:
+        """Call this regularly."""
+        if (report := self._book.latest(primary)) is None or report.mysql is None:
+            return
+        mysql, worked = report.mysql, self._works
+        self._works = mysql.state is MySQLState.PRIMARY
+        if self._works or worked:
+            waits = max(report.unanswered_seconds, mysql.disk_waits_seconds, mysql.commits_wait_seconds)
+            self._worked = primary, now - self._book.age(primary, now) - waits
+
+    def state_changed(self, before: ClusterState, after: ClusterState, now: float, *, leads: bool) -> None:
+        if after.epoch == before.epoch:
+            return
+        self.watch(before.primary, now)
+        if leads and self._worked is not None and self._worked[0] == before.primary:
+            self.noticed = dict([*self.noticed.items(), (after.epoch, now - self._worked[1])][-EPOCHS_MAX:])
+        self._worked, self._works = None, False

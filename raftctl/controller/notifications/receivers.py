@@ -6,22 +6,72 @@ import asyncio
 import contextlib
 import dataclasses
 import json
-from collections.abc import Awaitable, Callable
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.events import Severity
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.hooks import Hooks
-from raftctl.controller.notifications import sending
+from raftctl.controller.notifications import apprise_process
 from raftctl.controller.notifications.apprise_process import DEADLINE_SECONDS
 from raftctl.controller.process.tasks import in_background, in_own_thread
 from raftctl.inventory.notify_settings import Receivers, url_name
-from raftctl.member_files.notify import ON_EVENT
+from raftctl.member_files.config import load
+from raftctl.member_files.layout import HostLayout
+from raftctl.member_files.notify import ON_EVENT, load_receivers
+from raftctl.notifications import wording
 from raftctl.notifications.model import Message
 from raftctl.secret import Secret
 
 WAIT_SECONDS: Final = DEADLINE_SECONDS + 10.0  # a stalled disk can keep the process from starting
+
+Job = tuple[Secret, Message | None]  # without a message, the URL is only checked
+
+
+def send(jobs: Sequence[Job]) -> Iterator[tuple[int, str | None]]:
+    """Yield the position and the error of each job as soon as it ends. Blocks, and never raises."""
+    request = [{"url": url.reveal(), "letter": _letter(message) if message else None} for url, message in jobs]
+    left = set(range(len(jobs)))
+    command = [sys.executable, "-P", "-m", apprise_process.__name__]
+    try:
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as run:
+            assert run.stdin is not None
+            assert run.stdout is not None
+            with contextlib.suppress(BrokenPipeError), run.stdin:
+                run.stdin.write(json.dumps(request).encode())
+            for line in run.stdout:  # the process ends itself at its deadline
+                with contextlib.suppress(ValueError, TypeError, KeyError):  # a plugin has printed something
+                    number, error = json.loads(line)
+                    left.remove(number)
+                    yield number, error
+        why = f"Apprise ended without a result (exit status {run.returncode})"
+        if run.returncode == -signal.SIGALRM:
+            why = f"no answer within {apprise_process.DEADLINE_SECONDS} s"
+    except OSError as failure:
+        why = f"cannot start Apprise: {failure.strerror}"
+    yield from ((number, why) for number in sorted(left))
+
+
+def send_to_all(urls: Sequence[Secret], message: Message | None) -> list[str | None]:
+    """Return the error of each URL."""
+    errors = dict(send([(url, message) for url in urls])) if urls else {}
+    return [errors[number] for number in range(len(urls))]
+
+
+def _letter(message: Message) -> dict[str, object]:
+    return {
+        "id": message.id,
+        "severity": message.severity or "resolved",
+        "title": wording.title(message),
+        "body": wording.body(message),
+        "events": message.documents(),
+    }
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -54,7 +104,7 @@ class _Batches:
     """Messages that are sent at the same moment share one process, because loading Apprise takes a second of CPU."""
 
     def __init__(self) -> None:
-        self._next: list[tuple[sending.Job, asyncio.Future[str | None]]] = []
+        self._next: list[tuple[Job, asyncio.Future[str | None]]] = []
 
     async def send(self, url: Secret, message: Message) -> str | None:
         result: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
@@ -74,8 +124,20 @@ class _Batches:
                 result.set_result(error)
 
         def work() -> None:
-            for number, error in sending.send([job for job, _ in batch]):
+            for number, error in send([job for job, _ in batch]):
                 with contextlib.suppress(RuntimeError):  # the controller has stopped
                     loop.call_soon_threadsafe(ended, number, error)
 
         await in_own_thread(work)
+
+
+def send_trial(config_path: Path) -> dict[str, str | None]:
+    """Return the error of each receiver, by its name. Raises UsageError."""
+    config, wanted = load(config_path), load_receivers(HostLayout(str(config_path.parent)).notify)
+    receivers = receivers_of(wanted, Hooks.of(config), ClusterState)
+    message = wording.trial(config.cluster, config.node, int(time.time() * 1000))
+
+    async def send() -> list[str | None]:
+        return await asyncio.gather(*(receiver.send(message) for receiver in receivers))
+
+    return dict(zip((receiver.name for receiver in receivers), asyncio.run(send()), strict=True))

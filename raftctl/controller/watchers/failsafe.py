@@ -14,7 +14,7 @@ from raftctl.controller.process.tasks import rest, wait_for
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
-from raftctl.planner.semi_sync.failsafe import terms_for
+from raftctl.planner.semi_sync.primary import terms_for
 
 logger = logging.getLogger(__name__)
 

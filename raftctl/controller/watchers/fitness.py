@@ -40,7 +40,7 @@ from raftctl.mysql.observe.server_facts import (
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, skipped_between
 from raftctl.mysql.requirements.row import Others, Server
-from raftctl.mysql.requirements.running import COMPARED, UNFIT, judge_running
+from raftctl.mysql.requirements.table import COMPARED, UNFIT, judge_running
 from raftctl.planner.local.memory import ProbeResult
 
 logger = logging.getLogger(__name__)

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.events import Event
+from raftctl.cluster.facts import Kept
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.kept import Kept
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller import kept_files

@@ -8,8 +8,11 @@ import asyncio
 import contextlib
 import dataclasses
 from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
 from typing import Final
 
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import STALLED_SECONDS, PathFailure
 from raftctl.cluster.fitness import Violated
 from raftctl.cluster.observation import MySQLObservation
@@ -19,12 +22,13 @@ from raftctl.controller.process.tasks import in_own_thread, rest
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
-from raftctl.mysql.connection.client import Connection, connect_aside
+from raftctl.mysql.connection.client import Connection, connect, connect_aside
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.group.plugin import never_wait
 from raftctl.mysql.observe import progress
 from raftctl.mysql.observe.files import ServerFiles
+from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.local.progress import Sessions, StallJudge, WriteTest
 
 LOOK_SECONDS: Final = 1.0
@@ -36,6 +40,9 @@ _UNTESTED: Final = Violated(
     "raftctl's account lacks CREATE TEMPORARY TABLES, so raftctl cannot notice a stall of InnoDB. "
     "To fix it: run `raftctl bootstrap` with the DBA's account",
 )
+
+WAIT_SECONDS: Final = 10.0  # if no application writes in this time, the history gets no entry
+_SLICE_SECONDS: Final = 0.25  # short, because a controller that stops must wait for the running statement
 
 
 class ProgressWatch:
@@ -150,3 +157,16 @@ class ProgressWatch:
             never_wait(conn)
             self._connections[purpose] = conn
         return conn
+
+
+async def record_first_write(context: MysqldContext, seen: MySQLObservation, epoch: int) -> None:
+    """Wait for the first commit, and record it.
+
+    `seen` is the server's state before it became writable."""
+    first, until = seen.holds.next_of(seen.server_uuid), context.clock() + WAIT_SECONDS
+    dial = partial(connect, replace(context.endpoint, program=WATCHER), connect_timeout=_CALL_SECONDS)
+    with contextlib.suppress(MySQLError), await asyncio.to_thread(dial, timeout=_CALL_SECONDS) as conn:
+        while context.clock() < until and context.log.state.epoch == epoch:
+            if await asyncio.to_thread(wait_applied, conn, first, timeout=_SLICE_SECONDS):
+                context.history.add(Event.FIRST_WRITE, "", epoch=epoch)
+                return

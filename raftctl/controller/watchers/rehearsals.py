@@ -15,6 +15,7 @@ from typing import Final
 from raftctl.client.api import split_address
 from raftctl.cluster.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MemberReport, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.context import MysqldContext
@@ -32,7 +33,6 @@ from raftctl.mysql.observe.server_facts import missing_privileges
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.dump_request import ask_for_binary_log
-from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.planner.view import UP_STATES
 
 ROUND_SECONDS: Final = 15.0

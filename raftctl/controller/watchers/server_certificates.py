@@ -17,7 +17,7 @@ from typing import Final
 from raftctl import untrusted_files
 from raftctl.client.api import split_address
 from raftctl.cluster.authorities import usable_authorities
-from raftctl.cluster.names import shortened
+from raftctl.cluster.names import ADMIN_USER, shortened
 from raftctl.cluster.state import ClusterState, ServerCertificate
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import wait_for
@@ -27,7 +27,6 @@ from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.observe.files import ServerFiles, server_files
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.planner.group.settings import AUTHORITIES
 
 logger = logging.getLogger(__name__)

@@ -6,6 +6,7 @@ login is root. SFTP is not used, because sudo does not apply to it."""
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 import select
@@ -13,7 +14,7 @@ import shlex
 import socket
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -23,7 +24,6 @@ from raftctl import socket_owner
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult, python_command
 from raftctl.hosts.services import remaining
-from raftctl.hosts.ssh.bridge import as_socket
 from raftctl.hosts.ssh.connection import SSHConnection, SSHConnections
 from raftctl.inventory.model import PYTHON, SSHAccess
 
@@ -75,6 +75,8 @@ threading.Thread(target=back, daemon=True).start()
 for data in iter(lambda: os.read(0, 65536), b""):
     s.sendall(data)
 """
+
+_CHUNK = 1 << 16
 
 
 @functools.cache
@@ -240,3 +242,41 @@ def _collect(channel: paramiko.Channel, deadline: float) -> CommandResult | None
     if not channel.status_event.wait(remaining(deadline)):
         return None
     return CommandResult(channel.exit_status, bytes(stdout), bytes(stderr))
+
+
+# Turn an SSH channel into a real socket, which TLS and PyMySQL need.
+
+
+def as_socket(stream: paramiko.Channel) -> socket.socket:
+    """Return a socket that is connected to `stream` until either side closes.
+
+    This is safer than a forwarded port, because other local processes cannot connect to the socket."""
+    ours, theirs = socket.socketpair()
+
+    def outwards() -> None:
+        _copy(ours.recv, stream.sendall)
+        hung_up = select.poll()
+        hung_up.register(ours, select.POLLHUP)
+        with contextlib.suppress(OSError, EOFError):
+            # Another thread's close can overtake a separate EOF, and sshd then ends the whole connection.
+            (stream.close if hung_up.poll(0) else stream.shutdown_write)()
+
+    def inwards() -> None:
+        _copy(stream.recv, ours.sendall)
+        with contextlib.suppress(OSError):
+            ours.shutdown(socket.SHUT_RDWR)  # ends `outwards`, which waits in recv
+        with contextlib.suppress(OSError, EOFError):  # the connection may be gone already
+            stream.close()
+        outward.join()
+        ours.close()
+
+    outward = threading.Thread(target=outwards, daemon=True, name="ssh-bridge-out")
+    outward.start()
+    threading.Thread(target=inwards, daemon=True, name="ssh-bridge-in").start()
+    return theirs
+
+
+def _copy(read: Callable[[int], bytes], write: Callable[[bytes], None]) -> None:
+    with contextlib.suppress(OSError, EOFError):
+        while data := read(_CHUNK):
+            write(data)

@@ -6,16 +6,18 @@ permanently. If it stayed open, a late answer could be mistaken for the answer t
 from __future__ import annotations
 
 import contextlib
+import re
 import select
 import socket
 import ssl
 import struct
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from itertools import groupby
+from typing import Any, Final
 
-from raftctl.cluster.address import join_address
+from raftctl.cluster.names import join_address
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.connection import session_settings
 from raftctl.mysql.connection.driver import pymysql
@@ -32,7 +34,6 @@ from raftctl.mysql.connection.errors import (
     TooManyConnections,
     UnknownServer,
 )
-from raftctl.mysql.connection.masking import masked
 from raftctl.secret import Secret
 from raftctl.socket_owner import ForeignSocket, require_mysqld
 
@@ -43,6 +44,8 @@ Argument = str | int | float | Secret | None
 _POLL_SECONDS = 0.002
 _SERVER_LOST = 2013  # CR_SERVER_LOST
 _CREDENTIALS = struct.Struct("3i")  # ucred: process, user, group
+
+_PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -361,3 +364,29 @@ def _code_and_text(error: pymysql.MySQLError) -> tuple[int, str]:
     if not isinstance(code, int):
         return 0, str(error)
     return code, str(rest[0]) if rest and rest[0] else "the connection is closed"
+
+
+# Remove passwords from the server's error messages. A message may quote a part of the statement: escaped, cut anywhere,
+# and with `?` for characters that it cannot show.
+
+
+def masked(text: str, secrets: Iterable[Secret]) -> str:
+    """Return `text` with `***` for each secret, and for each piece of one."""
+    hidden = {place for secret in secrets if secret for span in _spans(text, secret) for place in range(*span)}
+    runs = groupby(enumerate(text), key=lambda found: found[0] in hidden)
+    return "".join("***" if is_hidden else "".join(char for _, char in run) for is_hidden, run in runs)
+
+
+def _spans(text: str, secret: Secret) -> Iterator[tuple[int, int]]:
+    plain = secret.reveal()
+    for form in {plain, pymysql.converters.escape_string(plain)}:
+        size = min(_PIECE, len(form))
+        patterns = {_pattern(form[start : start + size]) for start in range(len(form) - size + 1)}
+        for length in range(1, size):  # what a cut leaves of either end, between quotes
+            patterns |= {f"(?<='){_pattern(end)}(?='|$)" for end in (form[:length], form[-length:])}
+        for pattern in patterns:
+            yield from (found.span(1) for found in re.finditer(f"(?=({pattern}))", text))
+
+
+def _pattern(piece: str) -> str:
+    return "".join(re.escape(char) if char.isascii() else f"[{char}?]" for char in piece)

@@ -19,9 +19,9 @@ from typing import Any, Final
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.errors import MySQLError
+from raftctl.mysql.blockers import owned_by
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE
-from raftctl.mysql.gtid_owners import owned_by
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
 

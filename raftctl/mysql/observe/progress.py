@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.users import ADMIN_USER
 
 _FOR_A_LOCK: Final = "('Waiting for global read lock', 'Waiting for commit lock')"
 _TEXT: Final = "CONVERT(LEFT(CAST(INFO AS BINARY), 1000) USING latin1)"  # a statement may contain any bytes

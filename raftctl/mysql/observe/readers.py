@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import Reader
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.observe.dump_threads import acknowledges, server_uuid

@@ -10,8 +10,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.address import join_address
 from raftctl.cluster.fitness import ByHand, OtherChannel
+from raftctl.cluster.names import join_address
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules

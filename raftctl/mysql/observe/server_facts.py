@@ -10,7 +10,7 @@ import msgspec
 
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, OPTIONAL_PRIVILEGES, is_own, policy_privileges

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftctl.cluster.readers import outsiders
+from raftctl.cluster.observation import outsiders
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.observe.running_facts import LOSSY
 from raftctl.mysql.observe.server_facts import REPLICATION_FILTERS, filter_texts

@@ -16,7 +16,6 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.planner.group.awaited import is_awaited, must_free_applier
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.local.actions import (
     Action,
@@ -424,3 +423,33 @@ def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: L
     """Return None: in a MySQL group, commits wait for its majority, not for semi-sync acknowledgements."""
     del state, me, seen, context
     return None
+
+
+# When the writes of a MySQL group wait for one member. Then no client's lock may hold this member up.
+
+
+def is_awaited(state: ClusterState, me: str, group: GroupView) -> bool:
+    """Whether this member is to become the primary, or is outside a group that is too small without it."""
+    if state.phase is not Phase.STEADY:
+        return me in (state.target, state.primary)
+    is_needed = me in state.sync_set and len(state.sync_set) <= members_needed(state)
+    return not group.members and is_needed and needs_others(state, group)
+
+
+def must_free_applier(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether to end the sessions that block the applier, if there are any."""
+    group = seen.group
+    if group is None or not group.members or group.is_foreign:
+        return False
+    has_backlog = not seen.holds <= seen.gtid_executed
+    if group.is_primary and group.has_majority:
+        # After a switchover, the only primary is writable, but delays its clients until it has applied everything.
+        return context.held_up and (seen.read_only or (has_backlog and not group.has_several_primaries))
+    if not context.confirmed:
+        return False
+    if lacks_members(state, group):  # the backlog of the recovery channel is not observed
+        return context.held_up or group.state is GroupState.RECOVERING
+    # A failover waits until each member has left the old group.
+    must_leave = state.phase is Phase.FAILOVER and group.state is GroupState.ERROR and me in state.sync_set
+    # Do not wait for `held_up`: the next action may block for a minute, and no probe runs meanwhile.
+    return (has_backlog or context.held_up) and (must_leave or is_awaited(state, me, group))

@@ -8,13 +8,14 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.commands import Cause
 from raftctl.cluster.group import lacks_members
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.local import is_closing
-from raftctl.planner.local.actions import Action, FoundGroup, HoldWrites, JoinGroup, LeaveGroup
+from raftctl.planner.local.actions import Action, ForceGroup, FoundGroup, HoldWrites, JoinGroup, LeaveGroup
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalContext
 
@@ -157,3 +158,13 @@ class GroupMemory:
             self._plugin_hangs_since = None
         elif self._plugin_hangs_since is None:
             self._plugin_hangs_since = self._observed_at
+
+
+def why_to_end(running: Action | None, state: ClusterState) -> str | None:
+    """Return why to kill mysqld in the failover that has just begun, None to let `running` finish."""
+    if isinstance(running, (FoundGroup, JoinGroup)):
+        return "its group is lost, and START GROUP_REPLICATION would block for a minute"
+    # Then every member must report, and the next plan would kill this one, too.
+    if isinstance(running, ForceGroup) and state.failover_cause == Cause.GROUP_LOST:
+        return "the lost member has returned, and group_replication_force_members would block for a minute"
+    return None

@@ -10,7 +10,7 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_missing
 from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
-from raftctl.planner.pre_start import Start
+from raftctl.planner.plans import Start
 from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall

@@ -46,8 +46,7 @@ from raftctl.planner.local.actions import (
 )
 from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_leader
 from raftctl.planner.local.outside_acks import OutsideAcks
-from raftctl.planner.local.pace import RETRY_SECONDS, Pace
-from raftctl.planner.local.pacing import ActionBackoff, closes
+from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.stalls import (
     HANGING_SECONDS,

@@ -14,8 +14,7 @@ import msgspec
 
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.readers import Reader, outsiders
+from raftctl.cluster.observation import MySQLObservation, Reader, outsiders
 from raftctl.cluster.state import ClusterState, Phase
 
 EXPECTED_SECONDS: Final = 600.0  # an outsider that has left is expected back for this long

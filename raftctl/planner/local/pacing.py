@@ -6,7 +6,6 @@ import dataclasses
 from typing import Final
 
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.pace import RETRY_SECONDS
 
 FREE_TRIES: Final = 3  # so many attempts follow each other without a pause
 REPORTED_TRIES: Final = 5  # an action that has succeeded this often in a row has no lasting effect
@@ -42,6 +41,11 @@ _CLOSING: Final = (
 )
 # Clients wait for these.
 _URGENT: Final = (do.BecomeSource, do.ForceGroup)
+
+STEADY_SECONDS: Final = 0.5  # the pause between two observations while nothing changes
+CHANGING_SECONDS: Final = 0.02  # the shortest pause during a change
+RETRY_SECONDS: Final = 0.2  # the pause after a failed action
+_SHARE: Final = 0.05
 
 
 def closes(action: do.Action) -> bool:
@@ -164,3 +168,22 @@ class ReadmissionBackoff:
         """Return the members that should not be admitted yet, each with its number of lockouts in a row."""
         members = self._members if epoch == self._epoch else {}
         return {member: known.lockouts for member, known in members.items() if now < known.rests_until}
+
+
+class Pace:
+    """Chooses how long to wait between two observations of mysqld."""
+
+    def __init__(self) -> None:
+        self._situation: object = None
+        self._since = 0.0
+
+    def rest(self, situation: object, *, settled: bool, now: float) -> float:
+        """Return the seconds until the next observation.
+
+        If `settled` (nothing is changing), return STEADY_SECONDS. Otherwise the pause starts short whenever `situation`
+        changes, to notice progress at once. It then grows, to put less load on mysqld."""
+        if situation != self._situation:
+            self._situation, self._since = situation, now
+        if settled:
+            return STEADY_SECONDS
+        return min(max(CHANGING_SECONDS, _SHARE * (now - self._since)), STEADY_SECONDS)

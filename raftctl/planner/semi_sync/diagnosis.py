@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 import msgspec
 
 from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.forced import continue_without
@@ -16,8 +19,7 @@ from raftctl.planner.local.stalls import STALL_SECONDS
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.forgetting import has_forgotten
-from raftctl.planner.semi_sync.lost_writes import lost_writes
-from raftctl.planner.semi_sync.replica import DIVERGED
+from raftctl.planner.semi_sync.replica import DIVERGED, holdings
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView, disk_stall, receives
 
@@ -243,3 +245,25 @@ def is_far_behind(report: MemberReport) -> bool:
     if seen is None or seen.channel is None or seen.gtid_received <= seen.gtid_executed:
         return False
     return seen.channel.applier_error_code != 0 or (seen.channel.apply_lag_seconds or 0.0) > RESTART_SECONDS
+
+
+# Detect whether the primary has lost committed transactions. One cause is a power failure, if the disk confirms writes
+# too early. Another is a restore of older data. Some acknowledged writes may then exist only on replicas. So never
+# rebuild a replica from such a primary, and do not assume that this primary has every acknowledged write.
+
+
+def lost_writes(state: ClusterState, reports: Mapping[str, MemberReport], primary: str) -> GTIDSet:
+    """Return the transactions that the primary is known to have lost.
+
+    The primary lacks what it had (rule R16) or what the Raft log requires. Or a replica has transactions that this
+    primary wrote but no longer has. `reports` come from members whose mysqlds answer."""
+    seen = reports[primary].observation if primary in reports else None
+    if seen is None:
+        return GTIDSet()
+    lost = (state.required_gtids - seen.holds) | reports[primary].lost
+    for member, report in reports.items():
+        # A newer report alone can make a replica seem ahead. But not if the replica itself has compared its GTIDs
+        # (`needs_rebuild`), and the primary is read-only.
+        if member in state.sync_set and member != primary and report.needs_rebuild and not seen.writable:
+            lost |= report.on_disk.restrict(seen.server_uuid) - holdings(seen)
+    return lost

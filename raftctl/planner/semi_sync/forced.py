@@ -11,10 +11,9 @@ from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.forced import choose_data, continue_without
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync.diagnosis import infeasible
+from raftctl.planner.semi_sync.diagnosis import infeasible, lost_writes
 from raftctl.planner.semi_sync.explain import as_fenced
 from raftctl.planner.semi_sync.failover import choose
-from raftctl.planner.semi_sync.lost_writes import lost_writes
 from raftctl.planner.semi_sync.replica import has_lost_its_data
 from raftctl.planner.view import ClusterView, Seen
 

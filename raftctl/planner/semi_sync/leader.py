@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
-from raftctl.cluster.commands import AnyCommand, CompletePromotion
-from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.commands import AnyCommand, BeginFailover, Cause, CompletePromotion, GrowSyncSet
+from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.lease import better_leaders
 from raftctl.planner.member_changes import keep_members
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync.diagnosis import hearing
+from raftctl.planner.rehearsal import can_serve
+from raftctl.planner.semi_sync.diagnosis import cannot_apply, hearing, infeasible, unattached
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.membership import held_in_sync_set, membership_rules
-from raftctl.planner.semi_sync.promotion import reconsider_target
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover
-from raftctl.planner.semi_sync.sync_set import maintain
+from raftctl.planner.semi_sync.sync_set import is_to_go, maintain
 from raftctl.planner.view import ClusterView
+
+APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
+FAILING_SECONDS: Final = 10.0  # the same for one whose controller cannot make it writable
 
 
 def decide(state: ClusterState, view: ClusterView) -> Verdict:
@@ -76,3 +82,73 @@ def _is_writable(state: ClusterState, view: ClusterView) -> bool:
 
 def _verdict(result: AnyCommand | list[Refusal]) -> Verdict:
     return Verdict(refusals=tuple(result)) if isinstance(result, list) else Verdict(result)
+
+
+# Rule R18 for a new primary: if it cannot get ready for writes, it gives way to a member that loses nothing. That is a
+# second failover, with the usual proofs (rules R3, R4). A member outside the sync set, such as the old primary, first
+# joins it. That is always safe, and needs no replication.
+
+
+def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover | CompletePromotion | GrowSyncSet | None:
+    """Return the next step to replace a new primary that is stuck, or slow while another member is ready."""
+    report = view.up(state, state.primary)
+    seen = report.observation if report else None
+    if report is None or seen is None or report.epoch != state.epoch:
+        return None
+    is_promoting, stuck = state.phase is Phase.PROMOTING, _why_stuck(state, view, report, seen)
+    left = 0 if seen.writable else (seen.gtid_received - seen.gtid_executed).count()
+    if not stuck and not (left and is_promoting and view.waited_seconds >= APPLY_SECONDS):
+        return None
+    ready = [m for m in state.data_members if m != state.primary and _is_ready(state, view, m)]
+    if target := min((m for m in ready if m in state.sync_set), key=lambda m: m in state.drains, default=""):
+        refusal = infeasible(state, view)
+        proves_its_end = (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)  # so it needs no fenced replicas
+        if refusal is not None and not (stuck and refusal.reason in proves_its_end):
+            return None
+        why = stuck or f"{state.primary} still has {left} received transactions to apply"
+        why = f"{why}, but {target} has applied all"
+        return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
+    outside = [m for m in ready if _may_join(state, view, m, seen)] if stuck else []
+    if outside and is_promoting:
+        return CompletePromotion(based_on=state.version)  # only then may the sync set change
+    admitted = next((m for m in outside if m not in state.locked), "")
+    return GrowSyncSet(based_on=state.version, member=admitted) if admitted and state.phase is Phase.STEADY else None
+
+
+def _why_stuck(state: ClusterState, view: ClusterView, report: MemberReport, seen: MySQLObservation) -> str:
+    """Return why waiting does not help this primary, "" if it may."""
+    name, closed = state.primary, view.members[state.primary].closed_seconds
+    if seen.writable:
+        has_served = not seen.gtid_executed - report.harmless <= state.required_gtids
+        return unattached(state, view) if not has_served and state.is_failover_automatic else ""
+    if left := (seen.gtid_received - seen.gtid_executed).count():
+        # One long transaction is work.
+        works = seen.channel and seen.channel.applier_running and seen.gtid_owned and report.stall is None
+        has_failed = cannot_apply(report) and view.waited_seconds >= APPLY_SECONDS
+        is_stuck = has_failed or (closed >= APPLY_SECONDS and not works)
+        return f"{name} cannot apply {left} received transactions" if is_stuck else ""
+    assert report.mysql is not None
+    # The next one may fail for the same reason, so do not go round faster than `failover.cooldown`.
+    rests = state.failover_cause == Cause.PROMOTION_STUCK and view.failover_seconds < state.settings.failover_cooldown
+    is_allowed = state.phase is Phase.PROMOTING or state.is_failover_automatic
+    is_stuck = report.mysql.keeps_failing and closed >= FAILING_SECONDS and is_allowed and not rests
+    return f"{name} does not become writable: {report.mysql.error}" if is_stuck else ""
+
+
+def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the member has applied all that the primary was promoted with, and others could follow it."""
+    report = view.up(state, member)
+    seen = report.observation if report else None
+    if report is None or seen is None or report.unfit:
+        return False
+    return state.required_gtids <= seen.gtid_executed and can_serve(state, view, member, if_all_return=True)
+
+
+def _may_join(state: ClusterState, view: ClusterView, member: str, primary: MySQLObservation) -> bool:
+    """Only the old primary may have more than the new one: writes that nobody has acknowledged."""
+    report = view.members[member].report
+    if report.mysql is None or report.mysql.incomplete or report.damage or report.lost or is_to_go(state, member):
+        return False
+    more = report.on_disk - primary.holds - state.required_gtids - report.harmless
+    has_diverged = not primary.gtid_executed - view.members[state.primary].report.harmless <= report.on_disk
+    return not more or (member == state.previous_primary and not state.may_lack_writes and not has_diverged)

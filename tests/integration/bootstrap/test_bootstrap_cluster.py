@@ -31,10 +31,10 @@ from raftctl.hosts.services import Unit
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.connection.client import Endpoint, connect, unverified_tls
-from raftctl.sandbox.application import create_application
 from raftctl.sandbox.cluster import Sandbox, Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import CLUSTER, Shape
+from raftctl.sandbox.up import create_application
 from raftctl.secret import Secret
 from tests.support.program import run_program
 from tests.support.sandboxes import CALM_SETTINGS, mysqld_socket, planned_sandbox, query, wait_for_mysqld

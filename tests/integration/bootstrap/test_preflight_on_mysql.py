@@ -14,13 +14,13 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import Engine
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import create_admin
 from raftctl.mysql.connection.client import Endpoint, connect
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.sandbox.host import SandboxHost
 from raftctl.secret import Secret
 from tests.support.bootstrap_builders import configuration

@@ -5,7 +5,7 @@ from __future__ import annotations
 import queue
 import threading
 
-from raftctl.hosts.ssh.bridge import as_socket
+from raftctl.hosts.ssh.host import as_socket
 
 
 class LostStream:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, fencing
 from raftctl.mysql.accounts import ADMIN_HOSTS, ADMIN_PRIVILEGES, FENCER_PRIVILEGES, READER_TABLES
@@ -17,7 +18,6 @@ from raftctl.mysql.observe.files import server_files
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.replication.semisync import flush_pending_acks, waiting_sessions
-from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import (
     DEADLINE_S,

@@ -12,7 +12,7 @@ import pytest
 
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
-from raftctl.hosts.ssh.bridge import as_socket
+from raftctl.hosts.ssh.host import as_socket
 from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.connection.errors import ConnectFailed, UnknownServer

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.connection.errors import (
@@ -27,7 +28,6 @@ from raftctl.mysql.connection.errors import (
     TooManyConnections,
 )
 from raftctl.mysql.observe.files import server_files
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, start_members, wait_until_alone
 from tests.support.mysqld import MySQLFactory, free_port

@@ -13,6 +13,7 @@ from functools import partial
 
 import pytest
 
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.controller.fencing import Fenced, FencingEscalation
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import MysqldKiller
@@ -22,7 +23,6 @@ from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import ConnectFailed, ConnectionLost, ConnectTimeout
 from raftctl.mysql.fencing import is_read_only
 from raftctl.mysql.replication.semisync import waiting_sessions
-from raftctl.mysql.users import ADMIN_USER
 from tests.support.mysql_members import (
     DEADLINE_S,
     PASSWORD,

@@ -13,6 +13,7 @@ import pytest
 
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import FENCER_USER
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld import observer as observer_module
 from raftctl.controller.mysqld.executor import ActionExecutor
@@ -25,7 +26,6 @@ from raftctl.mysql.connection.errors import ConnectionLost, ConnectTimeout, Stat
 from raftctl.mysql.fencing import allow_writes, is_read_only, set_super_read_only
 from raftctl.mysql.group.plugin import configure, force_members, found, join, leave, read_view, set_primary
 from raftctl.mysql.observe.probe import ACCOUNTS_LOCKED, observe
-from raftctl.mysql.users import FENCER_USER
 from tests.integration.mysql.test_client import over_tcp
 from tests.support.group_members import (
     account,

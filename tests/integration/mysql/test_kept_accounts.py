@@ -7,6 +7,7 @@ from typing import Any, cast
 
 import pytest
 
+from raftctl.cluster.names import ADMIN_USER, READER_USER
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.context import MysqldContext
@@ -14,7 +15,6 @@ from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.mysql import accounts
 from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.connection.client import Endpoint
-from raftctl.mysql.users import ADMIN_USER, READER_USER
 from raftctl.planner.local import actions as do
 from raftctl.secret import Secret
 from tests.support.mysql_members import PASSWORD, MySQLMember, start_members

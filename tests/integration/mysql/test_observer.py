@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.names import ADMIN_USER
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
-from raftctl.hosts.dying_process import is_dying
+from raftctl.hosts.held_process import is_dying
 from raftctl.mysql.connection.client import Endpoint
-from raftctl.mysql.users import ADMIN_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import PASSWORD, MySQLMember
 from tests.support.mysqld import MySQLFactory

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, application, blockers, fencing
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES
@@ -21,7 +22,6 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.server_facts import missing_privileges, user_tables
 from raftctl.mysql.replication import replica, semisync
 from raftctl.mysql.replication.clone import AfterClone, clone_from, clone_progress
-from raftctl.mysql.users import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.secret import Secret
 from tests.support.mysql_members import (
     DEADLINE_S,

@@ -20,7 +20,7 @@ from raftctl.bootstrap.credentials.cluster_ca import issue_node
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.receivers import check_receivers, receiver_files
 from raftctl.cli.main import app
-from raftctl.controller.notifications import apprise_process, sending
+from raftctl.controller.notifications import apprise_process, receivers
 from raftctl.errors import UsageError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.load import load_inventory
@@ -87,7 +87,7 @@ def test_the_hint_tells_a_host_without_the_url_from_one_that_fails(tmp_path, mon
 def test_a_receiver_that_hangs_delays_no_other() -> None:
     with a_webhook() as slow, a_webhook() as quick:
         slow.answers.clear()
-        results = sending.send([(Secret(f"{slow.url}?rto=25"), MESSAGE), (Secret(quick.url), MESSAGE)])
+        results = receivers.send([(Secret(f"{slow.url}?rto=25"), MESSAGE), (Secret(quick.url), MESSAGE)])
         assert next(results) == (1, None)
         slow.answers.set()
         assert list(results) == [(0, None)]
@@ -106,7 +106,7 @@ def test_https_trusts_the_authorities_of_the_host(tmp_path, monkeypatch, kept_in
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(*write_pair(tmp_path, "chat", issue_node(AUTHORITY, "chat", "127.0.0.1", now=NOW, uid="chat")))
     with a_webhook(tls) as hook:
-        (error,) = sending.send_to_all([Secret(hook.url)], MESSAGE)
+        (error,) = receivers.send_to_all([Secret(hook.url)], MESSAGE)
     distrusted = "this machine does not trust its TLS certificate"
     assert (error, len(hook.accepted)) == ((None, 1) if kept_in else (distrusted, 0))
 
@@ -133,7 +133,7 @@ def test_the_package_for_hosts_sends_without_other_libraries(tmp_path) -> None:
     runtime.install(LocalHost("db1"), target, directory=str(tmp_path))
     environment = {"PYTHONPATH": str(tmp_path / runtime.release(target) / "lib")}
     with a_webhook() as hook, a_mail_sink() as sink:
-        jobs = json.dumps([{"url": url, "letter": sending._letter(MESSAGE)} for url in (hook.url, sink.url)])
+        jobs = json.dumps([{"url": url, "letter": receivers._letter(MESSAGE)} for url in (hook.url, sink.url)])
         command = [os.path.realpath(sys.executable), "-S", "-P", "-m", apprise_process.__name__]
         done = subprocess.run(
             command, input=jobs, env=environment, capture_output=True, text=True, timeout=60, check=True

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import HistoryEntry, Pause
 from raftctl.planner.explanation import Explanation
 from tests.support.chromium import chromium

@@ -6,11 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.bootstrap.checks import measure as measuring
+from raftctl.bootstrap.checks import host_facts as measuring
 from raftctl.bootstrap.checks.finding import Finding, Severity
-from raftctl.bootstrap.checks.host_checks import check_failsafe, check_hosts, size
-from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.measure import ClockOffset, FreeSpace, Measures, measure
+from raftctl.bootstrap.checks.host_facts import ClockOffset, FreeSpace, HostFacts, Measures, measure
+from raftctl.bootstrap.checks.preflight import check_failsafe, check_hosts, size
 from raftctl.hosts.local import LocalHost
 from tests.support.bootstrap_builders import a_mysql_facts, configuration
 

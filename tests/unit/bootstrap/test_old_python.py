@@ -19,9 +19,9 @@ import pytest
 
 import raftctl
 from raftctl import socket_owner
-from raftctl.bootstrap.checks.fsync import measure_fsync
-from raftctl.bootstrap.checks.measure import measure
+from raftctl.bootstrap.checks.host_facts import measure
 from raftctl.bootstrap.checks.own_address import own_addresses
+from raftctl.bootstrap.checks.write_rate import measure_fsync
 from raftctl.hosts.base import python_command
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.locate import survey
@@ -65,7 +65,7 @@ def test_a_script_uses_nothing_newer(name: str) -> None:
 
 @pytest.mark.skipif(not OLD, reason="no Python 3.6: run `make older`, or set RAFTCTL_TEST_PYTHON_3_6")
 def test_they_run_with_a_real_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftctl.bootstrap.checks.fsync.WAITING_SECONDS", 8.0)  # for a busy machine
+    monkeypatch.setattr("raftctl.bootstrap.checks.write_rate.WAITING_SECONDS", 8.0)  # for a busy machine
     machine = LocalHost("db1", python=OLD)
     for script in SCRIPTS.values():
         machine.run(python_command(OLD, "import sys; compile(sys.argv[1], 'script', 'exec')", script), timeout=30)

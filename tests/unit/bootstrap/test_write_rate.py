@@ -15,11 +15,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftctl.bootstrap.checks import fsync
+from raftctl.bootstrap.checks import write_rate
 from raftctl.bootstrap.checks.finding import Finding, Severity
-from raftctl.bootstrap.checks.fsync import measure_fsync
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.write_rate import Disk, check_write_rate, judge, relay_log_directory
+from raftctl.bootstrap.checks.write_rate import Disk, check_write_rate, judge, measure_fsync, relay_log_directory
 from raftctl.cluster.state import Engine, Settings
 from raftctl.errors import HostError
 from raftctl.hosts.local import LocalHost
@@ -63,15 +62,15 @@ def listener(home: Path) -> Iterator[str]:
 
 @pytest.fixture
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fsync, "WAITING_SECONDS", 8.0)
+    monkeypatch.setattr(write_rate, "WAITING_SECONDS", 8.0)
 
 
 @pytest.fixture(params=["without a name", "with a name"])
 def either_file(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also take the way for file systems such as ZFS."""
     if request.param == "with a name":
-        assert "if kinds and" in fsync._MEASURE
-        monkeypatch.setattr(fsync, "_MEASURE", fsync._MEASURE.replace("if kinds and", "if False and"))
+        assert "if kinds and" in write_rate._MEASURE
+        monkeypatch.setattr(write_rate, "_MEASURE", write_rate._MEASURE.replace("if kinds and", "if False and"))
 
 
 def findings(mode: str | None, **disks: Disk | str) -> dict[str, Finding]:
@@ -134,7 +133,7 @@ def test_the_time_of_fsync_is_measured_with_few_calls_and_no_file_stays(home: Pa
 @pytest.mark.usefixtures("either_file")
 def test_a_disk_that_hangs_is_not_waited_for(home: Path, listener: str) -> None:
     with slow_disk() as disk:
-        disk.add(fsync.WAITING_SECONDS + 0.5)
+        disk.add(write_rate.WAITING_SECONDS + 0.5)
         assert measure_fsync(MACHINE, listener, str(home / "data")) is None
         wait_until(lambda: disk.delayed_calls, what="the fsync to end")
     wait_until(lambda: not any((home / "data").iterdir()), what="the file to go")

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftctl.inventory.load import load_inventory, parse_inventory
-from raftctl.inventory.written import written_settings
+from raftctl.inventory.load import load_inventory, parse_inventory, written_settings
 from tests.support.program import run_program
 
 INVENTORY = """\

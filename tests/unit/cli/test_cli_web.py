@@ -13,7 +13,7 @@ import pytest
 from raftctl.client.selection import Selection
 from raftctl.cluster.state import HistoryEntry
 from raftctl.planner.explanation import Explanation
-from raftctl.web import board, poll, watch
+from raftctl.web import board, watch
 from raftctl.web.server import CONNECTIONS_MAX, Server
 from tests.support.member_facts import healthy
 from tests.support.waiting import wait_until
@@ -142,11 +142,11 @@ def test_it_follows_new_certificates_and_a_new_inventory(orders, watched):
 
 def test_a_poll_survives_a_bug_and_ends_without_a_browser(monkeypatch):
     answers, closed = iter([1]), threading.Event()
-    made = poll.Poll(lambda _: next(answers), pause_seconds=0.001, closed=closed)
+    made = watch.Poll(lambda _: next(answers), pause_seconds=0.001, closed=closed)
     before = set(threading.enumerate())
     reading = wait_until(lambda: made.latest().error and made.latest(), what="the second answer fails")
     assert reading.value == 1
     (thread,) = [one for one in set(threading.enumerate()) - before if one.name == "web-poll"]
-    monkeypatch.setattr(poll, "WANTED_SECONDS", 0)
+    monkeypatch.setattr(watch, "WANTED_SECONDS", 0)
     made.latest()
     wait_until(lambda: not thread.is_alive(), what="the poll ends")

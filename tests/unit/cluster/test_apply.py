@@ -6,7 +6,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, MemberRole, Phase, ServerCertificate, Settings
 from tests.support.apply_builders import (
     AVAILABLE,

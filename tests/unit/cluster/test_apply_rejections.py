@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, MemberRole, Phase, ServerCertificate, Settings
 from tests.support.apply_builders import (
     FAILOVER,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl.cluster.apply import GTID_BYTES_MAX
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import RaiseVersion
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_size import GTID_BYTES_MAX
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.raftnode.raft_node import MAX_SNAPSHOT_BYTES
 from tests.support.apply_builders import FAILOVER

@@ -8,11 +8,10 @@ import pytest
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import STALLED_SECONDS, CertificateFacts, MySQLState
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Phase
-from raftctl.notifications import marks, wording
+from raftctl.notifications import from_history, wording
 from raftctl.notifications.from_history import events_after
 from raftctl.notifications.model import Bookmark, Message, Problem
-from raftctl.notifications.quorum import QuorumTeller
-from raftctl.notifications.scheduler import Look, Teller
+from raftctl.notifications.scheduler import Look, QuorumTeller, Teller
 from raftctl.status.model import Issue, IssueCode
 from tests.support import member_facts as f
 
@@ -235,9 +234,9 @@ def test_a_failed_hook_is_told_and_an_event_of_a_later_release_is_info() -> None
 def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_id() -> None:
     first = Story()
     first.show(WITHOUT_DB1, 5, FAILOVER)
-    detail = marks.as_detail({"mail": first.teller.mark, "chat": START, "hook": first.teller.mark})
+    detail = from_history.as_detail({"mail": first.teller.mark, "chat": START, "hook": first.teller.mark})
     history = (*FAILOVER, entry(16, Event.NOTIFIED, detail=detail))
-    stored = marks.stored_marks(history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
+    stored = from_history.stored_marks(history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
     stories = {name: Story(Teller(mark, Severity.WARNING), me="db3") for name, mark in stored.items()}
     assert {name: story.show(WITHOUT_DB1, 5, history) for name, story in stories.items()} == {
         "mail": [],
@@ -251,9 +250,9 @@ def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_
 
 def test_without_a_usable_mark_only_the_last_minute_is_told() -> None:
     history = (*FAILOVER, entry(16, Event.NOTIFIED, detail={"chat": "from a later release"}))
-    assert [marks.stored_marks(history, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 16]
+    assert [from_history.stored_marks(history, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 16]
     filler = (entry(17, Event.REJOINED),) * (HISTORY_LIMIT // 2)
-    assert [marks.needs_marks(one) for one in (FAILOVER, history, history + filler)] == [True, False, True]
+    assert [from_history.needs_marks(one) for one in (FAILOVER, history, history + filler)] == [True, False, True]
 
 
 def test_a_problem_that_a_later_release_has_told_ends() -> None:

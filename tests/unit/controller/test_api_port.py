@@ -16,9 +16,9 @@ from aiohttp import web
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node, issue_operator
 from raftctl.cluster.request_bodies import PauseRequest
-from raftctl.controller.api import api_port, requests
+from raftctl.controller.api import api_port, routes
 from raftctl.controller.api.api_port import ApiPort, serving
-from raftctl.controller.api.requests import read_body
+from raftctl.controller.api.routes import read_body
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.network import free_ports
 from tests.support.api_server import AUTHORITY, NOW, OPERATOR
@@ -141,7 +141,7 @@ async def test_endless_headers_end_the_connection(tmp_path: Path, monkeypatch: p
 
 
 async def test_a_missing_body_times_out(port: Port, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(requests, "BODY_SECONDS", 0.1)
+    monkeypatch.setattr(routes, "BODY_SECONDS", 0.1)
     reader, writer = await port.connect()
     writer.write(b"POST /pause HTTP/1.1\r\nHost: db1\r\nContent-Length: 100\r\n\r\n{")
     assert (await answer(reader))[0] == http.client.REQUEST_TIMEOUT

@@ -11,7 +11,7 @@ import pytest
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.state import Settings
-from raftctl.controller.api.requests import what_is_foreign
+from raftctl.controller.api.routes import what_is_foreign
 from raftctl.controller.node import Node
 from tests.support.api_server import api
 from tests.support.bootstrap_builders import configuration

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import ClusterState, Settings
-from raftctl.controller.mysqld.group_record import FILE, GroupRecordFile
+from raftctl.controller.mysqld.group_actions import FILE, GroupRecordFile
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.observe.files import ServerFiles

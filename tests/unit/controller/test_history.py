@@ -11,8 +11,7 @@ from raftctl.cluster.events import Event
 from raftctl.controller.coordination import history as module
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import ENTRIES_MAX, FORGET_SECONDS, FREE_REPEATS, HOLD_SECONDS_MAX, History
-from raftctl.controller.coordination.messages import MemberRequest, WriteHistory
-from raftctl.controller.coordination.operations import OperationResult, no_quorum
+from raftctl.controller.coordination.messages import MemberRequest, OperationResult, WriteHistory, no_quorum
 
 
 async def test_entries_wait_for_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:

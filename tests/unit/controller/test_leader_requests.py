@@ -7,9 +7,16 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from raftctl.controller.coordination import messages
-from raftctl.controller.coordination.leader_requests import LeaderRequests
-from raftctl.controller.coordination.messages import Ask, LeaderAnswer, MemberRequest, PreStop
-from raftctl.controller.coordination.operations import NO_QUORUM, OUTCOME_UNKNOWN, OperationResult
+from raftctl.controller.coordination.calls import LeaderRequests
+from raftctl.controller.coordination.messages import (
+    NO_QUORUM,
+    OUTCOME_UNKNOWN,
+    Ask,
+    LeaderAnswer,
+    MemberRequest,
+    OperationResult,
+    PreStop,
+)
 from raftctl.raftnode.raft_node import RaftNode
 
 DONE = OperationResult(applied=True)

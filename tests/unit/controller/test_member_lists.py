@@ -18,7 +18,7 @@ from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_nod
 from raftctl.cluster.codec import pack
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller.api.routes import Api
-from raftctl.controller.coordination import introductions, known_members, messages
+from raftctl.controller.coordination import known_members, messages
 from raftctl.controller.coordination.known_members import FILE, MemberList, MembersFile
 from raftctl.controller.node import Node
 from raftctl.member_files import incarnation
@@ -174,7 +174,7 @@ def save_list(directory: Path, member_list: MemberList, *, at: float) -> None:
 async def test_a_new_host_introduces_itself_to_one_that_was_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(introductions, "PAUSE_SECONDS", 0.05)
+    monkeypatch.setattr(known_members, "PAUSE_SECONDS", 0.05)
     before, after = replaced()
     save_list(tmp_path / "w1", MemberList(1, before), at=NOW.timestamp() - 60)
     was_off = controller(tmp_path / "w1", "w1", before)

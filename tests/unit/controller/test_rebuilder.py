@@ -13,9 +13,9 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase, Settings
+from raftctl.controller.coordination.calls import MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.coordination.member_questions import MemberQuestions
 from raftctl.controller.coordination.messages import AskMember, decode
 from raftctl.controller.mysqld.clone_watch import STALL_SECONDS, CloneWatch
 from raftctl.controller.mysqld.rebuilder import Rebuilder

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.process.sd_notify import notify
+from raftctl.controller.process.tasks import notify
 
 
 def test_messages_need_no_new_file_descriptor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,8 +14,8 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.secrets_file import SecretsFile
 from raftctl.controller.watchdog.link import WatchdogLink
-from raftctl.controller.watchdog.password import WatchdogPassword
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogAnswer, WatchdogFiles, encode
+from raftctl.controller.watchdog.watchdog import WatchdogPassword
 from raftctl.hosts.local_services import local_services
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.secret import Secret, fingerprint

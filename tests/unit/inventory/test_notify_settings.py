@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftctl.errors import UsageError
-from raftctl.inventory.load import parse_inventory
+from raftctl.inventory.load import parse_inventory, written_settings
 from raftctl.inventory.notify_settings import read_receivers
-from raftctl.inventory.written import written_settings
 from raftctl.member_files.notify import dump_receivers, load_receivers
 
 A, B = "slack://s3cret/b/c", "mailto://u:s3cret@example.com?name=On call,DBA"

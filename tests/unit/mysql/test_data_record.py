@@ -9,8 +9,7 @@ from raftctl.cluster.fitness import ByHand
 from raftctl.cluster.state import Engine
 from raftctl.mysql.observe.running_facts import IDEMPOTENT, OtherEngines
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker
-from raftctl.mysql.requirements.running import NOTICED, UNFIT
-from raftctl.mysql.requirements.table import requirements
+from raftctl.mysql.requirements.table import NOTICED, UNFIT, requirements
 from tests.support.planner_builders import a_channel, a_replica, a_source
 
 FILTER = "replicate_ignore_db = app"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.mysql.gtid_owners import owned_by, owners
+from raftctl.mysql.blockers import owned_by, owners
 
 A, B = "11111111-1111-1111-1111-111111111111", "2222222b-2222-2222-2222-222222222222"
 OWNED = f"{A}:8#16:7#1{B}:3#161{B}:tag:4#5"

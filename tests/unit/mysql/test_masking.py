@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.mysql.connection.masking import masked
+from raftctl.mysql.connection.client import masked
 from raftctl.secret import Secret
 
 PASSWORD = Secret("Xq7'Z\\k\"9-w_J4vB-aA1")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.mysql.password_hash import sha_crypt, stored_form
+from raftctl.mysql.accounts import sha_crypt, stored_form
 from raftctl.secret import Secret
 
 

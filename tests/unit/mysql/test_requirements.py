@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.observe.server_facts import Plugin, UserTables
 from raftctl.mysql.requirements.row import Others, Server

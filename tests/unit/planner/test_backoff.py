@@ -9,16 +9,15 @@ import pytest
 
 from raftctl.cluster.commands import Admit
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.readers import Reader
+from raftctl.cluster.observation import MySQLObservation, Reader, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.local.pace import RETRY_SECONDS
 from raftctl.planner.local.pacing import (
     FREE_TRIES,
     PAUSE_SECONDS_MAX,
     REPORTED_TRIES,
+    RETRY_SECONDS,
     STAYED_SECONDS,
     ActionBackoff,
     ReadmissionBackoff,

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.maintenance import expired
-from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.request_bodies import DrainRequest, FailoverRequest, SwitchoverRequest, UndrainRequest
 from raftctl.cluster.state import Drain, Engine, MemberRole, Pause, Phase, Settings
-from raftctl.controller.coordination.committing import commit
+from raftctl.controller.coordination.leader import commit
 from raftctl.planner.group.settings import member_weight
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason

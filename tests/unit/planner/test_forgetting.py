@@ -14,8 +14,8 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import continues_by_itself
+from raftctl.planner.semi_sync.leader import reconsider_target
 from raftctl.planner.semi_sync.local import decide_local
-from raftctl.planner.semi_sync.promotion import reconsider_target
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_failover, request_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.planner_builders import (

@@ -12,7 +12,7 @@ from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Pause, Phase, Settings
-from raftctl.controller.mysqld_unit.last_secondary import primaries_to_close
+from raftctl.controller.mysqld_unit.pre_stop import primaries_to_close
 from raftctl.planner import group as rules
 from raftctl.planner.group import memory as limits
 from raftctl.planner.group.local import END_CLIENTS_SECONDS, END_MYSQLD_SECONDS

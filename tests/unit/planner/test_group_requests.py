@@ -16,8 +16,7 @@ from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Paus
 from raftctl.planner.engines import rules_for
 from raftctl.planner.explanation import Explanation
 from raftctl.planner.local.actions import LeaveGroup
-from raftctl.planner.plans import LocalContext, Verdict
-from raftctl.planner.pre_start import Start
+from raftctl.planner.plans import LocalContext, Start, Verdict
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request
 from raftctl.planner.view import ClusterView

@@ -11,9 +11,9 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, Pause
 from raftctl.planner.local.actions import Rebuild
 from raftctl.planner.refusal import Reason

@@ -15,10 +15,10 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole, Phase, Settings
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.requests import too_old_for
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.membership import membership_rules as rules
 from raftctl.planner.semi_sync.switchover import request_switchover
-from raftctl.planner.versions import too_old_for
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import (
     UUIDS,

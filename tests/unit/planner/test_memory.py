@@ -13,7 +13,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Circumstances, Memory, ProbeResult
-from raftctl.planner.local.pace import RETRY_SECONDS, STEADY_SECONDS
+from raftctl.planner.local.pacing import RETRY_SECONDS, STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from tests.support.planner_builders import a_change, a_channel, a_replica, a_semi_sync, a_source, a_state, gtids

@@ -7,7 +7,7 @@ import pytest
 
 from raftctl.cluster.commands import Promote
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.readers import Reader, outsiders
+from raftctl.cluster.observation import Reader, outsiders
 from raftctl.cluster.state import Phase
 from raftctl.mysql.observe.readers import dump_thread, with_server_ids
 from raftctl.planner.local import actions as do

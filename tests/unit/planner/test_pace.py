@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.planner.local.pace import CHANGING_SECONDS, STEADY_SECONDS, Pace
+from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS, Pace
 
 
 def test_observations_are_rare_while_nothing_changes() -> None:

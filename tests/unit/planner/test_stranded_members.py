@@ -9,10 +9,10 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.leader import decide

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.rejection import Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import HISTORY_LIMIT, Phase, Settings
 from raftctl.cluster.timers import times_of
 from raftctl.controller.coordination.cluster_log import ClusterLog

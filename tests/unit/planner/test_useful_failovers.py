@@ -14,7 +14,7 @@ from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import choose, consider_failover
-from raftctl.planner.semi_sync.promotion import reconsider_target
+from raftctl.planner.semi_sync.leader import reconsider_target
 from tests.support.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
 
 ONE_REPLICA = a_state(sync_set=("db1", "db2"), locked=("db3",))

@@ -24,7 +24,7 @@ from raftctl.controller.vip import in_watchdog
 from raftctl.controller.vip.files import Note
 from raftctl.mysql.observe.serving import Serving
 from raftctl.planner.local.memory import Memory
-from raftctl.planner.local.pace import CHANGING_SECONDS, STEADY_SECONDS
+from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS
 from raftctl.planner.local.vip import CHANGE_SECONDS, Standing, claim_of
 from tests.support.member_facts import cluster_state, healthy, healthy_group, primary_mysqld, replace
 

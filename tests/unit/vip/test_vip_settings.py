@@ -12,13 +12,11 @@ from raftctl.bootstrap.vip_on_host import Survey
 from raftctl.cli.views import nagios
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.commands import ChangeSettings
+from raftctl.cluster.commands import ChangeSettings, Rejection
 from raftctl.cluster.facts import VipReport
-from raftctl.cluster.rejection import Rejection
 from raftctl.cluster.state import Settings
 from raftctl.errors import UsageError
-from raftctl.inventory.load import as_written, changed_settings, parse_inventory
-from raftctl.inventory.written import written_settings
+from raftctl.inventory.load import as_written, changed_settings, parse_inventory, written_settings
 from raftctl.sandbox.layout import Shape, plan
 from tests.support.member_facts import cluster_state, healthy, replace, status_of
 

@@ -12,11 +12,11 @@ from raftctl.cluster.state import HistoryEntry, Pause, Phase
 from raftctl.status.advice import ADVICE
 from raftctl.status.build import DirectAnswer
 from raftctl.status.model import Outsider
-from raftctl.web.problems import parts, problems
-from raftctl.web.since import GAP_MS, Since, after_look, since
+from raftctl.web.board import parts, problems
 from raftctl.web.summary import Writes, activity, figures, headline
 from raftctl.web.timeline import LATE_MS, timeline
 from raftctl.web.topology import topology
+from raftctl.web.watch import GAP_MS, Since, after_look, since
 from tests.support import member_facts as make
 from tests.support.member_facts import cluster_state, healthy, replace, with_mysql, with_mysql_state, with_state
 
