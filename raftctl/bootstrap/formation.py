@@ -12,7 +12,6 @@ from raftctl import __version__
 from raftctl.bootstrap.existing_group import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in, own_endpoint
-from raftctl.client.waiting import poll
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
@@ -32,6 +31,7 @@ from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
 from raftctl.planner.fault_tolerance import outlook_of_answers
 from raftctl.status.build import build_status
 from raftctl.status.model import ClusterStatus, IssueCode
+from raftctl.waiting import poll
 
 _API_SECONDS: Final = 2.0
 _READ_ONLY_SECONDS: Final = 10.0

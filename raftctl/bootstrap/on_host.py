@@ -8,7 +8,7 @@ import sys
 from typing import Final
 
 import raftctl
-from raftctl import errors, socket_owner
+from raftctl import errors, socket_owner, waiting
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import read_platform
 from raftctl.hosts import base, held_process, local_services, services, supervised, systemd
@@ -22,6 +22,7 @@ COMMAND_SECONDS: Final = 30.0
 _KILL_MODULES: Final = (
     raftctl,
     errors,
+    waiting,
     socket_owner,
     base,
     services,

@@ -13,11 +13,12 @@ from raftctl.bootstrap import formation
 from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.set_up import start_units
 from raftctl.client.api import ApiClient
-from raftctl.client.waiting import poll, wait_for_member
+from raftctl.client.waiting import wait_for_member
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member, Phase
 from raftctl.errors import RaftctlError
 from raftctl.status.model import ClusterStatus, Health, IssueCode
+from raftctl.waiting import poll
 
 _SETTLE_SECONDS: Final = 10.0
 _SILENT: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.NO_LEADER_CONTACT)

@@ -9,7 +9,6 @@ from typing import Final
 
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
-from raftctl.client.waiting import poll
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.observation import ReceiverState
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
@@ -28,6 +27,7 @@ from raftctl.mysql.replication import replica as replication
 from raftctl.mysql.replication.clone import AfterClone, CloneProgress, clone_from, clone_progress
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
+from raftctl.waiting import poll
 
 CLONE_SECONDS_MAX: Final = 24 * 3600.0  # enough for 500 GB at 6 MB/s
 RESTART_SECONDS_MAX: Final = 600.0  # mysqld opens the copied tablespaces and recovers

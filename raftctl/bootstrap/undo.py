@@ -10,9 +10,10 @@ from raftctl.bootstrap.host_plan import HostPlan
 from raftctl.bootstrap.read_only_window import change_over, connected
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.set_up import start_units, stop_units, uninstall
-from raftctl.client.waiting import on_all, poll
+from raftctl.client.waiting import on_all
 from raftctl.errors import RaftctlError
 from raftctl.mysql.replication import existing_setup
+from raftctl.waiting import poll
 
 T = TypeVar("T")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Final, TypeVar
@@ -11,22 +10,13 @@ from raftctl.client.api import ApiClient
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import RaftctlError
+from raftctl.waiting import poll
 
 T = TypeVar("T")
 
 CALL_SECONDS: Final = 2.0  # for one answer of a controller
 FIRST_CALL_SECONDS: Final = 15.0  # for the first answer, which may include an SSH login
 POLL_SECONDS: Final = 0.1
-
-
-def poll(ask: Callable[[], T | str], *, timeout: float) -> T | str:
-    """Repeat `ask` until it returns a result that is not a string.
-
-    A string says what is still wrong. After `timeout` seconds, return the last string."""
-    deadline = time.monotonic() + timeout
-    while isinstance(answer := ask(), str) and time.monotonic() < deadline:
-        time.sleep(POLL_SECONDS)
-    return answer
 
 
 def on_all(work: Callable[[T], None], items: Sequence[T]) -> None:

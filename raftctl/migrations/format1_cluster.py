@@ -29,7 +29,7 @@ from raftctl.bootstrap.set_up import start_units
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
-from raftctl.client.waiting import on_all, poll
+from raftctl.client.waiting import on_all
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, MySQLError, RefusedError, UsageError
@@ -45,6 +45,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.replication.clone import is_cloning
 from raftctl.secret import Secret
+from raftctl.waiting import poll
 
 GUARD_UNIT: Final = "raftctl-guard.service"
 LEADER_SECONDS: Final = 30.0

@@ -25,7 +25,6 @@ from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, install, remove_old_controller, start, stop_units
 from raftctl.client.known_servers import with_known_ports
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
-from raftctl.client.waiting import poll
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
@@ -39,6 +38,7 @@ from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.observe.server_facts import ServerFacts, mysql_facts
 from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.requirements.row import Others
+from raftctl.waiting import poll
 
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
 

@@ -26,7 +26,7 @@ from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import current_state
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
-from raftctl.client.waiting import poll, wait_until_used
+from raftctl.client.waiting import wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.observation import ReceiverState
@@ -40,6 +40,7 @@ from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, remote
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.secret import fingerprint
 from raftctl.status.model import IssueCode
+from raftctl.waiting import poll
 
 Progress = Callable[[str], None]
 

@@ -40,7 +40,7 @@ MAY_IMPORT = {
     "migrations": {*_REACH, "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
-EVERYBODY = {"errors", "formats", "secret"}
+EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting"}
 # The migrations stand above bootstrap. This one module of theirs stands below the controller, which uses it.
 OLD_NAMES = PACKAGE / "migrations" / "old_names.py"
 MAY_IMPORT["old_names"] = {"cluster", "hosts", "inventory", "member_files"}
@@ -109,6 +109,7 @@ def test_libraries_have_one_door(path: Path) -> None:
 def test_pure_packages_do_no_io(path: Path) -> None:
     exempt = EXEMPT.get(str(path.relative_to(PACKAGE)), set())
     assert {name.split(".")[0] for name in imports(path)} & IMPURE_MODULES - exempt == set()
+    assert "raftctl.waiting" not in imports(path)
     tree = ast.parse(path.read_text())
     global_random = [
         node

@@ -11,13 +11,14 @@ from raftctl.bootstrap.checks.finding import failures
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip
 from raftctl.cli.commands.bootstrap import show_findings
 from raftctl.client.cluster import Cluster
-from raftctl.client.waiting import on_all, poll
+from raftctl.client.waiting import on_all
 from raftctl.cluster.state import ClusterState, Settings
 from raftctl.cluster.vip import parse_address
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.status.model import IssueCode
+from raftctl.waiting import poll
 
 TAKE_SECONDS: Final = 10.0
 
