@@ -35,6 +35,7 @@ from raftctl.mysql.group.plugin import GroupAccount, take_over
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.replication.replica import Source
 from raftctl.secret import Secret
+from raftctl.waiting import poll
 
 _REACH_SECONDS: Final = 20.0  # a running controller reaches its mysqld and its peers within seconds
 _REPORT_SECONDS: Final = 1.0
@@ -209,7 +210,7 @@ class Adoption:
         if (
             server.before.acknowledges
             and server.before.receiver == "ON"
-            and (hint := waiting.poll(problem, timeout=self._timeout))
+            and (hint := poll(problem, timeout=self._timeout))
         ):
             raise RefusedError(f"{server.host.name} does not acknowledge again", reason="not-replicating", hint=hint)
 

@@ -51,7 +51,7 @@ SCRIPTS = scripts()
 
 
 def test_the_scripts_are_found() -> None:
-    assert {"system._READ_PLATFORM", "ssh._RELAY", "locate._SURVEY", "measure._MEASURE"} <= SCRIPTS.keys()
+    assert {"system._READ_PLATFORM", "host._RELAY", "locate._SURVEY", "host_facts._MEASURE"} <= SCRIPTS.keys()
 
 
 @pytest.mark.parametrize("name", sorted(SCRIPTS))

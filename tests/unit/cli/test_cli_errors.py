@@ -23,7 +23,7 @@ from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.base import CommandResult
 from tests.support.member_facts import healthy, leaderless
 
-PACKAGE = Path(advised.__file__).parents[1]
+PACKAGE = Path(advised.__file__).parents[2]
 SELECTION = {"inventory": "my  hosts/it's.yaml", "cluster": "orders"}
 
 
@@ -182,7 +182,7 @@ def test_every_command_in_a_message_parses_and_keeps_the_selection() -> None:
     found = {
         command: path
         for path in PACKAGE.rglob("*.py")
-        if path.name not in {"advised.py", "problems.py"}  # they have patterns of commands
+        if path.name not in {"advised.py", "board.py"}  # they have patterns of commands
         for text in texts(ast.parse(path.read_text()))
         for command in re.findall(r"(?<=`)raftctl [^`]+(?=`)|(?<=Run: )raftctl .+", text)
     }

@@ -37,7 +37,7 @@ class Executor(ActionExecutor):
         Path(files.binlog_index).write_text("./binlog.000002\n")
         pre_start_protocol.remember(directory, files)
         monkeypatch.setattr(group_actions.variables, "read", lambda *_: "uuid")
-        monkeypatch.setattr(group_actions.group, "read_view", lambda _: GroupView("uuid"))
+        monkeypatch.setattr(group_actions.plugin, "read_view", lambda _: GroupView("uuid"))
         monkeypatch.setattr(group_actions.group_logs, "last_bootstrap", lambda _: origin)
 
     def _open(self) -> Any:
