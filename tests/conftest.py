@@ -9,10 +9,11 @@ from collections.abc import Generator, Iterator
 import pytest
 from hypothesis import settings
 
+from raftctl.cluster.state import Engine
 from raftctl.sandbox import cluster, network
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support import cluster_logs
-from tests.support.mysqld import MySQLFactory, mysql_distribution, mysqld_maker
+from tests.support.mysqld import LEAN, MySQLFactory, mysql_distribution, mysqld_maker
 
 settings.register_profile("untimed", deadline=None)  # a busy machine is no reason to fail
 settings.load_profile("untimed")
@@ -22,24 +23,40 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER"):
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     network._PORTS = network._PORTS[int(worker.removeprefix("gw")) :: workers]
 
-# Each start of 16 applier threads fills 130 MB of queues, and tests write little.
-cluster.prepare = functools.partial(cluster.prepare, overrides={"replica_parallel_workers": "4"})
+cluster.prepare = functools.partial(cluster.prepare, overrides=LEAN)
+
+os.environ["ANSIBLE_PIPELINING"] = "true"  # half as many commands for each task
 
 FAST_DIRECTORIES = {"unit", "scenarios", "simulation", "compatibility"}
+SHARED_CLUSTERS = ("adopted", "shared_group")  # fixtures that serve several modules
 _FAILED = pytest.StashKey[bool]()
 _cluster_fixtures: dict[pytest.FixtureDef[object], pytest.FixtureRequest] = {}
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m and pytest-xdist read the marks
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the fast tests. Keep the others of a file on one worker, because they may share a cluster."""
+    """Mark the fast tests. Keep those that may share a cluster on one worker, and in a row."""
+    items[:] = filter(_has_its_engine, items)
+    items.sort(key=lambda item: [name not in item.fixturenames for name in SHARED_CLUSTERS])
     for item in items:
         directory = item.nodeid.removeprefix("tests/").partition("/")[0]
         if directory in FAST_DIRECTORIES and not item.get_closest_marker("mysql"):
             item.add_marker("fast")
         else:
-            shares_hosts = "adopted" in getattr(item, "fixturenames", ())
-            item.add_marker(pytest.mark.xdist_group("hosts" if shares_hosts else item.path.stem.removeprefix("test_")))
+            item.add_marker(pytest.mark.xdist_group(_queue_of(item, directory)))
+
+
+def _has_its_engine(item: pytest.Item) -> bool:
+    only = item.get_closest_marker("only_engine")
+    return only is None or Engine(only.args[0]) in item.callspec.params.values()
+
+
+def _queue_of(item: pytest.Item, directory: str) -> str:
+    """Container hosts need much memory and processor time, so they get only two workers."""
+    name = item.path.stem.removeprefix("test_")
+    if directory == "containers":
+        return "upgrades" if name in ("upgrade", "migration", "playbooks_on_hosts") else "hosts"
+    return "shared-group" if "shared_group" in item.fixturenames else name
 
 
 @pytest.hookimpl(wrapper=True)
@@ -72,7 +89,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
-    """Remove a shared cluster unless the next test uses it: then two workers never run more than two clusters.
+    """Remove a shared cluster unless the next test uses it: then each worker runs one cluster at most.
 
     Remove it after a failure, too: hosts may be off, or data in need of a person."""
     try:

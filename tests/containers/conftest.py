@@ -13,11 +13,6 @@ from tests.support.stage import Stage
 DATA_BYTES = 32 << 20
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the tests on the shared hosts in a row, and first: they take longest."""
-    items.sort(key=lambda item: "adopted" not in getattr(item, "fixturenames", ()))
-
-
 @pytest.fixture(scope="session")
 def adopted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Adoption]:
     """db1 was in use before. db2 and db3 were empty."""

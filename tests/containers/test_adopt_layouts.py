@@ -87,8 +87,8 @@ def test_the_guide_on_debians_package(tmp_path, record_property):
 
 @pytest.mark.parametrize(
     "layouts",
-    [[ORACLE_RPM, ORACLE_RPM, PERCONA_RPM], [TARBALL] * 3, [TARBALL_8_0] * 3],
-    ids=["rpm", "tarball", "8.0-with-old-plugins"],
+    [[ORACLE_RPM, TARBALL, PERCONA_RPM], [TARBALL_8_0] * 3],
+    ids=["rpm-and-tarball", "tarball-of-8.0-with-old-plugins"],
 )
 def test_other_layouts(tmp_path, layouts, record_property):
     with replicating(tmp_path, layouts) as (hosts, shop):

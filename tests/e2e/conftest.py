@@ -22,3 +22,16 @@ def either(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> I
     """A cluster of each engine in turn. Its failovers may follow each other quickly."""
     with start_stage(settings=(f"engine={request.param}", "failover.cooldown=1s", *CALM)) as made:
         yield made
+
+
+@pytest.fixture(scope="session")
+def shared_group(distribution: MySQLDistribution) -> Iterator[Stage]:
+    """One MySQL group, on loopback addresses, for single tests of several modules."""
+    with start_stage(namespaces=False, settings=("engine=group", *CALM)) as made:
+        yield made
+
+
+@pytest.fixture
+def group(shared_group: Stage) -> Stage:
+    shared_group.wait_healthy()
+    return shared_group

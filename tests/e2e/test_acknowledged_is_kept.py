@@ -15,24 +15,16 @@ from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.observe.probe import observe
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS
 from raftctl.sandbox.cluster import Target
-from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import ClusterStatus
 from tests.support.dba import dba_of
 from tests.support.hand_made import sandbox_sql
 from tests.support.locks import appliers_held, writes_held
-from tests.support.stage import CALM, Stage, start_stage
+from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
 APPLIER_ERRORS = "SELECT MAX(LAST_ERROR_NUMBER) FROM performance_schema.replication_applier_status_by_worker"
-
-
-@pytest.fixture(scope="module")
-def stage(distribution: MySQLDistribution) -> Iterator[Stage]:
-    """A cluster for this module: the last test deletes a member's data."""
-    with start_stage(settings=CALM) as made:
-        yield made
 
 
 def replicas_of(stage: Stage, primary: str) -> list[str]:

@@ -13,7 +13,6 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.integration.unacknowledged.test_cut_on_mysqld import assert_mysqlbinlog_reads
 from tests.support.damage import age_last_page, has_pages
-from tests.support.dba import dba_of
 from tests.support.errant import write_errant
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
@@ -45,17 +44,6 @@ def test_a_replica_whose_innodb_reports_damage_is_rebuilt(stage: Stage) -> None:
         assert writer.wait_for(20, 60)
         status = stage.wait_healthy()
         assert replica in (status.durability.sync_set or ())
-    stage.verify(writer)
-
-
-def test_a_rebuild_does_not_wait_for_an_applier_that_does_not_end(stage: Stage) -> None:
-    """A DBA's session, which offline mode does not end, holds a lock."""
-    replica = a_replica(stage)
-    dba = dba_of(stage, replica)
-    with stage.writing() as writer, connect(dba, connect_timeout=10.0, timeout=10.0) as conn:
-        conn.execute("FLUSH TABLES WITH READ LOCK")
-        done = stage.raftctl("member", "rebuild", replica, "--yes", timeout=180.0)
-        assert done.returncode == 0, done
     stage.verify(writer)
 
 

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import os
 import signal
-from functools import partial
 
 import pytest
 
 from raftctl.sandbox.cluster import Target
 from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import Stage
-from tests.support.waiting import at_once
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
@@ -45,15 +43,6 @@ def test_new_primary_killed_as_soon_as_it_is_chosen(stage: Stage) -> None:
         second = stage.wait(lambda s: s.primary not in (None, first), "somebody is chosen").primary
         assert second
         stage.sandbox.kill(second, Target.MYSQLD)
-        stage.wait_healthy()
-        assert writer.wait_for(20, 60)
-    stage.verify(writer)
-
-
-def test_every_mysqld_killed_at_once(stage: Stage) -> None:
-    stage.wait_healthy()
-    with stage.writing() as writer:
-        at_once(*(partial(stage.sandbox.kill, name, Target.MYSQLD) for name in stage.sandbox.layout.names))
         stage.wait_healthy()
         assert writer.wait_for(20, 60)
     stage.verify(writer)

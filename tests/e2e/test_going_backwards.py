@@ -17,6 +17,7 @@ def test_a_replica_whose_gtids_were_reset_is_rebuilt_and_applies_nothing_twice(s
         stage.wait(lambda s: all(row.mysql.gtid_executed for row in s.members), "the controllers see transactions")
         sql(stage, first, ServerVersion(*distribution.version).reset_binary_logs)
         stage.wait_for_entries("rebuilt", first)
+        stage.make_primary(first)
     stage.verify(writer)
 
 

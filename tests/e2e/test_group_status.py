@@ -2,20 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
-from raftctl.sandbox.distribution import MySQLDistribution
-from tests.support.stage import CALM, Stage, start_stage
+from tests.support.stage import Stage
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
-
-
-@pytest.fixture(scope="module")
-def group(distribution: MySQLDistribution) -> Iterator[Stage]:
-    with start_stage(namespaces=False, settings=("engine=group", *CALM)) as made:
-        yield made
 
 
 def test_a_healthy_group_under_load_keeps_its_claims(group: Stage) -> None:
@@ -36,3 +27,5 @@ def test_multi_primary_mode_is_shown(group: Stage) -> None:
     lines = [line.split() for line in group.raftctl("status").stdout.splitlines()]
     assert "multi-primary" in lines[0]
     assert ["primary" in words for words in lines if words[:1] in (["db1"], ["db2"], ["db3"])] == [True] * 3
+    assert group.raftctl("config", "undo", "--yes").returncode == 0
+    group.wait(lambda s: s.health == "ok" and sum(bool(row.mysql.writable) for row in s.members) == 1, "one writes")

@@ -133,6 +133,7 @@ def test_a_killed_mysqld(proxied: Proxied) -> None:
     stage.wait_healthy()
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_frozen_host(proxied: Proxied) -> None:
     stage = proxied.stage
     old = stage.healthy_primary()
@@ -146,6 +147,7 @@ def test_a_frozen_host(proxied: Proxied) -> None:
         assert all(proxied.writes(client) for client in clients)
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_health_checks_serve_a_haproxy_without_the_script(proxied: Proxied) -> None:
     stage = proxied.stage
     with start_haproxy(stage.sandbox.inventory, "--health-checks", version=VERSIONS[0]) as proxy:

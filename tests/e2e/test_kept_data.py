@@ -102,24 +102,12 @@ def test_unlogged_rows_are_kept_when_the_others_have_purged_what_a_member_needs(
     remove(either, kept)
 
 
-def test_logs_on_other_disks_are_kept_too(distribution):
+def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
+    """Then it is kept, with the logs that are outside its data directory."""
     elsewhere = (
         "log_bin = /logs/binary/bin\ninnodb_log_group_home_dir = /logs/redo\ninnodb_undo_directory = /logs/undo\n"
     )
-    with start_stage(settings=CALM, mysql_options=(OptionFile(f"[mysqld]\n{elsewhere}"),)) as stage:
-        with former_primary(stage) as old:
-            write(stage, old, *ONLY_HERE, *PURGE)
-
-        kept = kept_directory(stage, old)
-
-        names = ("innodb_log_group_home_dir", "innodb_undo_directory")
-        moved = [f"--{name}={kept.path}/raftctl-elsewhere{sql(stage, old, f'SELECT @@{name}')[0][0]}" for name in names]
-        assert list(Path(kept.path, "raftctl-elsewhere").rglob("bin.0*"))
-        assert rows_in(stage, kept, *moved) == ((7,),)
-
-
-def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
-    with start_stage(settings=CALM, disks=True) as stage:
+    with start_stage(settings=CALM, disks=True, mysql_options=(OptionFile(f"[mysqld]\n{elsewhere}"),)) as stage:
         with former_primary(stage) as old:
             write(stage, old, *ONLY_HERE, *PURGE)
             ballast = stage.sandbox.directory / old / "ballast"
@@ -131,7 +119,12 @@ def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
         assert sql(stage, old, "SELECT id FROM app.alone") == ((7,),)
 
         ballast.unlink()
-        assert rows_in(stage, kept_directory(stage, old)) == ((7,),)
+        kept = kept_directory(stage, old)
+
+        names = ("innodb_log_group_home_dir", "innodb_undo_directory")
+        moved = [f"--{name}={kept.path}/raftctl-elsewhere{sql(stage, old, f'SELECT @@{name}')[0][0]}" for name in names]
+        assert list(Path(kept.path, "raftctl-elsewhere").rglob("bin.0*"))
+        assert rows_in(stage, kept, *moved) == ((7,),)
 
 
 def test_a_crashed_primary_keeps_the_transactions_of_its_encrypted_binary_log(monkeypatch):

@@ -14,7 +14,7 @@ import pytest
 from raftctl.cluster.events import Event
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
-from tests.support.stage import CALM, Stage, connect_soon, start_stage
+from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
@@ -160,19 +160,19 @@ def test_a_failover_follows_when_the_pause_ends(stage: Stage) -> None:
     stage.wait_healthy()
 
 
-def test_a_group_elects_another_member(distribution) -> None:
-    with start_stage(settings=("engine=group", *CALM)) as group:
-        primary, drained, other = roles(group)
-        succeeds(group, "member", "set", drained, "priority=10", "--yes")
-        succeeds(group, "member", "drain", drained)
-        assert (gets_reads(group, drained), group.status().cluster_version) == (False, 3)
-        assert f"undrain {drained}" in refusal(group, "member", "drain", other)
-        wait_until(lambda: run(group, drained, "SELECT @@group_replication_member_weight") == 0, what="the weight")
-        with group.writing() as writer:
-            group.sandbox.kill(primary, Target.HOST)
-            assert group.wait_new_primary(primary).primary == other
-            assert writer.wait_for(20, 60)
-        group.sandbox.start(primary, Target.HOST)
-        succeeds(group, "member", "undrain", drained)
-        group.verify(writer)
-        assert gets_reads(group, drained)
+def test_a_group_elects_another_member(group):
+    primary, drained, other = roles(group)
+    succeeds(group, "member", "set", drained, "priority=10", "--yes")
+    succeeds(group, "member", "drain", drained)
+    assert (gets_reads(group, drained), group.status().cluster_version) == (False, 3)
+    assert f"undrain {drained}" in refusal(group, "member", "drain", other)
+    wait_until(lambda: run(group, drained, "SELECT @@group_replication_member_weight") == 0, what="the weight")
+    with group.writing() as writer:
+        group.sandbox.kill(primary, Target.HOST)
+        assert group.wait_new_primary(primary).primary == other
+        assert writer.wait_for(20, 60)
+    group.sandbox.start(primary, Target.HOST)
+    succeeds(group, "member", "undrain", drained)
+    group.verify(writer)
+    assert gets_reads(group, drained)
+    succeeds(group, "member", "set", drained, "priority=0", "--yes")

@@ -167,21 +167,6 @@ def test_a_primary_whose_gtids_were_reset_is_replaced(stage: Stage) -> None:
     stage.verify(writer)
 
 
-def test_a_replica_whose_gtids_were_reset_is_rebuilt(stage: Stage) -> None:
-    """Otherwise it would never follow the next primary."""
-    _, replica, *_ = by_role(stage)
-    count = len(stage.history())
-    with stage.writing() as writer:
-        assert writer.wait_for(20, 60)
-        meddle(stage, replica, ["RESET BINARY LOGS AND GTIDS"])
-        stage.wait(
-            lambda _: any((e.kind, e.member) == ("rebuilt", replica) for e in stage.history()[count:]),
-            f"{replica} is rebuilt",
-        )
-        stage.make_primary(replica)
-    stage.verify(writer)
-
-
 def test_replicas_that_can_apply_nothing_more_do_not_replace_the_primary(stage: Stage) -> None:
     """A DBA inserted a row without the binary log, and an application changed it.
 

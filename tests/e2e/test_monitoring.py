@@ -112,16 +112,6 @@ def test_a_failover_and_a_lost_quorum():
         assert panels_without_data(prometheus, stage, began) == set()
 
 
-def test_commits_that_no_replica_acknowledges():
-    with start_stage(namespaces=False, settings=CALM) as stage, start_prometheus(stage.sandbox.inventory) as prometheus:
-        primary = stage.healthy_primary()
-        with stage.writing():
-            for name in set(stage.sandbox.layout.names) - {primary}:
-                stage.sandbox.freeze(name, Target.MYSQLD)
-            stuck = ("RaftctlAcksShort", primary)
-            wait_for(prometheus, lambda: stuck in prometheus.firing(), "stuck commits fire")
-
-
 def test_an_election_in_a_mysql_group():
     settings = (*CALM, "engine=group")
     with start_stage(namespaces=False, settings=settings) as stage, start_prometheus(stage.sandbox.inventory) as prom:

@@ -51,6 +51,7 @@ def test_a_prepared_xa_transaction_survives_a_rebuild_a_switchover_and_a_failove
             conn.query(f"SELECT * FROM `{stage.database}`.paid")
         backup.execute("FLUSH TABLES WITH READ LOCK")
         backup.execute("LOCK INSTANCE FOR BACKUP")
+        sql(stage, primary, "CREATE TABLE app.unapplied (id INT PRIMARY KEY)")  # so the replica's applier cannot end
         rebuilt = stage.raftctl("member", "rebuild", replica, "--yes", timeout=90)
         assert rebuilt.returncode == 0, (rebuilt.stderr, stage.story())
         on_donor.execute("COMMIT")  # the donor's sessions stay

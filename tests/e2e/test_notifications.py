@@ -136,8 +136,8 @@ def test_each_host_sends_a_test_message_and_no_url_is_shown(stage, receivers) ->
     assert holders == {("notify.json", 0o600), ("inventory.yaml", 0o600), ("sandbox.json", 0o600)}
 
 
-def test_a_running_mysql_group_gets_notifications_and_tells_its_failover(distribution, tmp_path) -> None:
-    with a_webhook() as chat, start_stage(namespaces=False, settings=("engine=group",)) as group:
+def test_a_running_mysql_group_gets_notifications_and_tells_its_failover(group, tmp_path) -> None:
+    with a_webhook() as chat:
         urls, inventory = tmp_path / "urls", yaml.safe_load(group.sandbox.inventory.read_text())
         urls.touch(mode=0o600)
         urls.write_text(chat.url)
@@ -153,3 +153,4 @@ def test_a_running_mysql_group_gets_notifications_and_tells_its_failover(distrib
         event, _ = told(chat, "failover", group.wait_new_primary(old).primary, since=began)
         print("", *(message["title"] for message in chat.accepted), sep="\n")
         assert (event["previous_primary"], event["writes_stopped_seconds"] > 0) == (old, True)
+    group.sandbox.start(old, Target.MYSQLD)

@@ -6,10 +6,10 @@ import pytest
 
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import UNLOGGED, codes, holding, roles, sql
-from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+ONCE = pytest.mark.only_engine("semi-sync")  # these accounts are repaired in the same way for both engines
 
 
 @pytest.mark.parametrize(
@@ -17,10 +17,10 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
     [
         ("raftctl_repl_{other}", "ALTER USER {account} IDENTIFIED BY 'other' ACCOUNT LOCK"),
         ("raftctl_repl_{other}", "REVOKE BACKUP_ADMIN ON *.* FROM {account}"),
-        ("raftctl@localhost", "REVOKE RELOAD ON *.* FROM {account}"),
-        ("raftctl@'127.0.0.1'", "ALTER USER {account} ACCOUNT LOCK"),
-        ("raftctl_fence", "ALTER USER {account} REQUIRE X509"),
-        ("raftctl_read", "REVOKE SELECT ON performance_schema.metadata_locks FROM {account}"),
+        pytest.param("raftctl@localhost", "REVOKE RELOAD ON *.* FROM {account}", marks=ONCE),
+        pytest.param("raftctl@'127.0.0.1'", "ALTER USER {account} ACCOUNT LOCK", marks=ONCE),
+        pytest.param("raftctl_fence", "ALTER USER {account} REQUIRE X509", marks=ONCE),
+        pytest.param("raftctl_read", "REVOKE SELECT ON performance_schema.metadata_locks FROM {account}", marks=ONCE),
     ],
     ids=["password", "grant", "controller", "administrative port", "fence", "read"],
 )
@@ -61,11 +61,21 @@ def test_a_member_that_would_refuse_writes_is_named_and_passed_over(either):
     sql(either, first, "SET GLOBAL transaction_read_only = OFF")
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_schema_that_is_read_only_on_one_replica_is_named(either):
     _, (first, _) = roles(either)
     sql(either, first, *UNLOGGED, "ALTER SCHEMA app READ ONLY = 1")
     either.wait(lambda s: "path-fails" in codes(s, first), "a warning")
     sql(either, first, *UNLOGGED, "ALTER SCHEMA app READ ONLY = 0")
+    either.wait_healthy()
+
+
+@pytest.mark.only_engine("group")
+def test_a_member_whose_group_would_refuse_its_writes_is_named(either):
+    _, (first, _) = roles(either)
+    sql(either, first, "SET GLOBAL binlog_format = STATEMENT")
+    assert either.wait(lambda s: "path-fails" in codes(s, first), "a warning").health == "degraded"
+    sql(either, first, "SET GLOBAL binlog_format = ROW")
     either.wait_healthy()
 
 
@@ -98,12 +108,3 @@ def test_the_advice_for_a_deleted_binary_log_works(either, distribution):
     with either.writing() as writer:
         either.make_primary(first)
     either.verify(writer)
-
-
-def test_a_member_whose_group_would_refuse_its_writes_is_named(distribution):
-    with start_stage(settings=("engine=group", *CALM)) as stage:
-        _, (first, _) = roles(stage)
-        sql(stage, first, "SET GLOBAL binlog_format = STATEMENT")
-        assert stage.wait(lambda s: "path-fails" in codes(s, first), "a warning").health == "degraded"
-        sql(stage, first, "SET GLOBAL binlog_format = ROW")
-        stage.wait_healthy()

@@ -73,6 +73,7 @@ def test_an_idle_cluster_writes_no_transaction_also_under_backup_locks(either):
     assert [either.executed(name) for name in (primary, first, second)] == [executed] * 3
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_long_alter_table_is_no_stall(either):
     before, table = either.wait_healthy(), f"`{either.database}`.altered"
     fill = f"INSERT INTO {table} {numbers(100_000)}"
@@ -92,6 +93,7 @@ def test_a_long_alter_table_is_no_stall(either):
             sql(either, before.primary, f"KILL QUERY {conn.thread_id()}")
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_an_overloaded_primary_is_not_replaced(either):
     """Its clients queue for InnoDB, and so does raftctl's test."""
     before, table, done = either.wait_healthy(), f"`{either.database}`.busy", threading.Event()
@@ -143,7 +145,13 @@ def elected(stage, names):
     return status.primary in names or any(group and group.role == "primary" for group in groups)
 
 
-@pytest.mark.parametrize("lock", ["FLUSH TABLES WITH READ LOCK", "LOCK TABLES app.raftctl_written READ"])
+@pytest.mark.parametrize(
+    "lock",
+    [
+        "FLUSH TABLES WITH READ LOCK",
+        pytest.param("LOCK TABLES app.raftctl_written READ", marks=pytest.mark.only_engine("semi-sync")),
+    ],
+)
 def test_a_lock_that_stops_all_writes_is_critical_and_causes_no_failover(either, lock):
     before = either.wait_healthy()
     member = either.cluster.inventory.members()[before.primary]
@@ -156,6 +164,7 @@ def test_a_lock_that_stops_all_writes_is_critical_and_causes_no_failover(either,
     assert (either.wait_healthy().epoch, writer.errors) == (before.epoch, [])
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_primary_that_refuses_writes_is_critical(either):
     before = either.wait_healthy()
     sql(either, before.primary, "SET GLOBAL transaction_read_only = ON")

@@ -22,7 +22,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def pair(distribution: MySQLDistribution) -> Iterator[Stage]:
     """A group of two data members and a witness, on loopback addresses."""
     with start_stage(nodes=2, witnesses=1, settings=("engine=group", *CALM), namespaces=False) as made:

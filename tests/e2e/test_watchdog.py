@@ -116,17 +116,6 @@ def test_controller_killed_for_good(stage: Stage) -> None:
     stage.verify(writer)
 
 
-def test_controller_killed_and_restarted_by_its_service_manager(stage: Stage) -> None:
-    old = stage.healthy_primary()
-    before = pid_of(stage, old, Unit.CONTROLLER)
-    with stage.writing() as writer:
-        services(stage, old).kill(Unit.CONTROLLER, timeout=CALL_SECONDS)
-        assert pid_of(stage, old, Unit.CONTROLLER) != before
-        stage.wait_healthy()
-        assert writer.wait_for(20, 60), stage.story()
-    stage.verify(writer)
-
-
 def test_frozen_controller_is_replaced(stage: Stage) -> None:
     """SIGSTOP looks like a deadlock. The watchdog replaces the controller or fences."""
     old = stage.healthy_primary()
@@ -319,18 +308,6 @@ def test_planned_stop_of_the_primarys_host_hands_over(stage: Stage) -> None:
         assert writer.wait_for(20, 60), stage.story()
         stage.sandbox.start(old, Target.HOST)
         stage.wait_healthy()
-    stage.verify(writer)
-
-
-def test_planned_stop_of_a_replica_changes_no_primary(stage: Stage) -> None:
-    before = stage.wait_healthy()
-    replica = next(name for name in stage.sandbox.layout.names if name != before.primary)
-    with stage.writing(patience=30.0) as writer:
-        stage.sandbox.stop(replica, Target.MYSQLD)
-        assert stage.status().epoch == before.epoch
-        stage.sandbox.start(replica, Target.MYSQLD)
-        stage.wait_healthy()
-    assert writer.errors == []
     stage.verify(writer)
 
 

@@ -244,7 +244,6 @@ class ContainerHosts:
         programs = Path(sys.executable).parent
         environment = os.environ | {
             "ANSIBLE_LOCALHOST_WARNING": "false",
-            "ANSIBLE_PIPELINING": "true",  # half as many SSH commands
             "PATH": f"{programs}:{os.environ['PATH']}",
         }
         command = ["ansible-playbook", "-i", str(self.inventory), str(PLAYBOOKS / playbook)]

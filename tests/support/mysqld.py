@@ -24,6 +24,14 @@ from raftctl.sandbox.network import free_ports
 from tests.support.cluster_logs import files_below, watched
 
 START_DEADLINE_S = 90.0
+# Tests write little, and start thousands of servers. Most of a start is the time that it takes to fill memory.
+LEAN = {
+    "replica_parallel_workers": "4",  # 16 applier threads fill 130 MB of queues
+    "innodb_read_io_threads": "1",
+    "innodb_write_io_threads": "1",
+    "innodb_purge_threads": "1",
+    "innodb_rollback_segments": "4",
+}
 
 
 class RunningMySQL:
@@ -158,7 +166,7 @@ def mysqld_maker(distribution: MySQLDistribution, *, user: str = "") -> Iterator
         place = MySQLPlace(
             directory=home / name, server_id=server_id, address="127.0.0.1", port=port, admin_port=admin_port
         )
-        command = prepare(place, distribution, overrides={key: str(value) for key, value in options.items()})
+        command = prepare(place, distribution, overrides={key: str(value) for key, value in (LEAN | options).items()})
         if user:
             command = tuple(f"--user={user}" if option == "--user=root" else option for option in command)
             for path in (place.directory, *place.directory.rglob("*")):
