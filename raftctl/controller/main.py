@@ -18,8 +18,8 @@ from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.cluster.versions import FIRST_RELEASE
 from raftctl.controller.api.api_port import serving
 from raftctl.controller.api.routes import Api
-from raftctl.controller.certificates import Contexts
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.credentials import Contexts
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.process.tasks import keep_alive, notify, retried, set_rounds

@@ -24,20 +24,17 @@ from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
 from raftctl.consensus.types import Config, NotLeader, RaftEvent, Role
-from raftctl.controller.certificates import Certificates
 from raftctl.controller.coordination import messages
-from raftctl.controller.coordination.calls import LeaderRequests, MemberQuestions
+from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.coordination.dispatch import Dispatcher
 from raftctl.controller.coordination.history import History
-from raftctl.controller.coordination.hooks import Hooks
+from raftctl.controller.coordination.hooks import Hooks, RoleHooks, SwitchoverHook
 from raftctl.controller.coordination.known_members import KnownMembers, check_guests, introduce
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.messages import OperationResult, no_quorum, outcome_unknown
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
-from raftctl.controller.coordination.role_hooks import RoleHooks
-from raftctl.controller.coordination.switchover_hook import SwitchoverHook
+from raftctl.controller.credentials import Certificates, SecretsFile
 from raftctl.controller.fencing import own_endpoint
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
@@ -45,7 +42,6 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import in_background, retried
-from raftctl.controller.secrets_file import SecretsFile
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.scheduled_events import EventKeeper

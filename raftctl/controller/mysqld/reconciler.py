@@ -20,12 +20,11 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase, ServerCertificate
 from raftctl.controller.fencing import FencingEscalation
-from raftctl.controller.mysqld.clone_watch import CloneWatch, Copy
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
-from raftctl.controller.mysqld.rebuilder import Rebuilder
+from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.controller.vip.in_controller import VipKeeper

@@ -7,7 +7,7 @@ import datetime as dt
 from pathlib import Path
 
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node, serials
-from raftctl.controller.certificates import Certificates, Contexts
+from raftctl.controller.credentials import Certificates, Contexts
 from raftctl.member_files.config import ApiConfig
 
 NOW = dt.datetime.now(dt.UTC)

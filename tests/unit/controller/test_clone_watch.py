@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.mysqld.clone_watch import (
+from raftctl.controller.mysqld.rebuilder import (
     RETRY_SECONDS_MAX,
     STALL_SECONDS,
     STALL_SECONDS_LOCAL,

@@ -15,10 +15,10 @@ import pytest
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.controller.coordination import role_hooks
+from raftctl.controller.coordination import hooks
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.coordination.role_hooks import RoleHooks
+from raftctl.controller.coordination.hooks import RoleHooks
 from raftctl.planner.local.role_hooks import Standing, standing
 from tests.support.hook_programs import a_program, hooks_of, lines_of, until_exists
 from tests.support.planner_builders import a_replica, a_report, a_source, a_state
@@ -77,8 +77,8 @@ class Host:
 
 @pytest.fixture
 def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
-    monkeypatch.setattr(role_hooks, "SUCCESSOR_SECONDS", 0.1)
-    monkeypatch.setattr(role_hooks, "RETRY_SECONDS", 0.1)
+    monkeypatch.setattr(hooks, "SUCCESSOR_SECONDS", 0.1)
+    monkeypatch.setattr(hooks, "RETRY_SECONDS", 0.1)
     return Host(tmp_path)
 
 

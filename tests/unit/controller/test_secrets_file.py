@@ -12,7 +12,7 @@ import pytest
 
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.secrets_file import SecretsFile
+from raftctl.controller.credentials import SecretsFile
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogAnswer, WatchdogFiles, encode
 from raftctl.controller.watchdog.watchdog import WatchdogPassword

@@ -18,9 +18,9 @@ from raftctl.cluster.request_bodies import PlannedRequest, RemoveRequest, Switch
 from raftctl.cluster.state import MemberRole
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.hooks import SwitchoverHook
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.messages import OperationResult
-from raftctl.controller.coordination.switchover_hook import SwitchoverHook
 from tests.support.hook_programs import a_program, hooks_of, lines_of, until_exists
 from tests.support.planner_builders import a_member, a_report, a_state
 
