@@ -1,6 +1,6 @@
-"""This member's TLS certificate, and the authorities that it trusts.
+"""This member's TLS certificate, the authorities that it trusts, and its secrets.
 
-The controller loads changed files itself, so `raftctl rotate certificates` needs no restart. While the files do not
+The controller loads changed files itself, so `raftctl rotate` needs no restart. While the TLS files do not
 match each other, for example a new certificate and the old key, the current certificate stays in use."""
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from raftctl import tls
 from raftctl.cluster.facts import CertificateFacts
-from raftctl.controller.process.tasks import rest
+from raftctl.controller.process.tasks import Periodic
 from raftctl.errors import UsageError
 from raftctl.member_files.config import ApiConfig, Secrets, dump_secrets, load_secrets
 from raftctl.raftnode.transport import TLSContexts
@@ -35,12 +35,17 @@ class Contexts(NamedTuple):
     peers: TLSContexts
 
 
-class Certificates:
+class Certificates(Periodic):
     """Loads this member's certificate files. Raises UsageError if that fails.
 
     An expired or untrusted certificate raises nothing: it is only logged."""
 
+    what = "loading new certificates"
+    pause_seconds = WATCH_SECONDS
+    expected = (UsageError,)
+
     def __init__(self, member: str, files: ApiConfig) -> None:
+        super().__init__()
         self._member = member
         self._files = files
         self._stamp = self._stamps()
@@ -67,17 +72,14 @@ class Certificates:
 
     async def watch(self, changed: Callable[[Contexts], Awaitable[None]]) -> None:
         """Call `changed` after each change of the certificate files. Never returns."""
-        while True:
-            await rest(WATCH_SECONDS)
-            if (stamp := self._stamps()) == self._stamp:
-                continue
-            try:
-                contexts = _load(self._files)
-                own = _verified(self._member, contexts)
-            except UsageError as error:
-                logger.warning("cannot use the new certificates yet: %s", error)
-                continue
-            await changed(contexts)
+        self._changed = changed
+        await self.run()
+
+    async def check(self) -> None:
+        if (stamp := self._stamps()) != self._stamp:
+            contexts = _load(self._files)
+            own = _verified(self._member, contexts)
+            await self._changed(contexts)
             self._stamp, self.contexts, self._own = stamp, contexts, own
             logger.info("now uses the certificate %s", own.serial)
 
@@ -103,19 +105,21 @@ def _verified(member: str, contexts: Contexts) -> tls.Certificate:
     return tls.try_out(contexts.peers.server, contexts.peers.client, member)
 
 
-# Read this member's secrets again when `raftctl rotate passwords` changes them.
-
-
-class SecretsFile:
+class SecretsFile(Periodic):
     """Watches `secrets.json`. The attribute `secrets` holds the secrets in use.
 
     They may be older than the file. That is harmless: old passwords stay valid until every member uses the new ones."""
 
+    what = "loading new secrets"
+    pause_seconds = WATCH_SECONDS
+    checks_at_start = True
+    expected = (OSError, UsageError)
+
     def __init__(self, path: str, secrets: Secrets) -> None:
+        super().__init__()
         self._path = path
         self.secrets = secrets
         self._stamp = (0, 0)  # unknown: the file may have changed since it was read
-        self._complaint = ""
 
     @property
     def in_use(self) -> str:
@@ -124,25 +128,19 @@ class SecretsFile:
 
     async def watch(self, changed: Callable[[], None]) -> None:
         """Call `changed` after every change of the secrets. Never returns."""
-        while True:
-            found = await asyncio.to_thread(self._read_if_changed)  # a disk may hang
-            if found is not None and found != self.secrets:
-                self.secrets = found
-                changed()
-                logger.info("loaded new secrets from the secrets file")
-            await rest(WATCH_SECONDS)
+        self._changed = changed
+        await self.run()
 
-    def _read_if_changed(self) -> Secrets | None:
-        """Return the file's secrets, None if the file has not changed or is unusable."""
-        try:
-            found = Path(self._path).stat()
-            if (stamp := (found.st_ino, found.st_mtime_ns)) == self._stamp:
-                return None
-            secrets = load_secrets(self._path)  # read after stat(), so that a change in between is noticed next time
-        except (OSError, UsageError) as error:
-            if str(error) != self._complaint:
-                self._complaint = str(error)
-                logger.warning("cannot load the secrets file, so the current secrets stay in use: %s", error)
-            return None
-        self._stamp, self._complaint = stamp, ""
+    async def check(self) -> None:
+        if (found := await asyncio.to_thread(self._read)) != self.secrets:  # a disk may hang
+            self.secrets = found
+            self._changed()
+            logger.info("loaded new secrets from the secrets file")
+
+    def _read(self) -> Secrets:
+        found = Path(self._path).stat()
+        if (stamp := (found.st_ino, found.st_mtime_ns)) == self._stamp:
+            return self.secrets
+        secrets = load_secrets(self._path)  # read after stat(), so that a change in between is noticed next time
+        self._stamp = stamp
         return secrets

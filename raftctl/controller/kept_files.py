@@ -10,25 +10,23 @@ import os
 import shutil
 import stat
 import subprocess
-import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
 
 from raftctl import untrusted_files
-from raftctl.durable_file import sync_directory, write_durably
-from raftctl.formats import from_stored, to_stored
+from raftctl.durable_file import sync_directory
+from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.observe.files import ServerFiles
+from raftctl.waiting import Deadline
 
 T = TypeVar("T")
 
 DIRECTORY: Final = "kept"  # in the controller's directory: the records, and most copies
 IN_DATADIR: Final = ".raftctl-kept"  # InnoDB does not search hidden directories
 ELSEWHERE: Final = "raftctl-elsewhere"  # in a copy: the files from outside the data directory, with their whole paths
-REQUEST: Final = "keep-request.json"
-COVERED: Final = "covered.json"
 COPY_SECONDS_MAX: Final = 24 * 3600.0
 _RESERVE_BYTES_MIN: Final = 64 << 20
 _POLL_SECONDS: Final = 0.05
@@ -64,17 +62,12 @@ class Covered(msgspec.Struct, frozen=True):
     gtids: str = ""
 
 
-def load(path: Path, kind: type[T]) -> T | None:
-    """Return the content of one of the files above, None if it is missing or damaged."""
-    try:
-        return from_stored(path.read_bytes(), kind, name=str(path))
-    except (FileNotFoundError, msgspec.DecodeError):
-        return None
+def _file(name: str, kind: type[T]) -> StateFile[T]:
+    return StateFile(name, kind, must_be_readable=True, mode=0o600)
 
 
-def store(path: Path, value: msgspec.Struct) -> None:
-    """Raises OSError."""
-    write_durably(path, to_stored(value), mode=0o600)
+REQUEST: Final = _file("keep-request.json", Request)
+COVERED: Final = _file("covered.json", Covered)
 
 
 # --- room ---------------------------------------------------------------------------------------------
@@ -137,13 +130,14 @@ def record_of(directory: Path, copy: Copy) -> Path:
 def record(directory: Path, copy: Copy) -> None:
     """Raises OSError."""
     (directory / DIRECTORY).mkdir(mode=0o700, exist_ok=True)
-    store(record_of(directory, copy), copy)
+    _file(record_of(directory, copy).name, Copy).save(directory / DIRECTORY, copy)
     sync_directory(directory)
 
 
 def recorded(directory: Path) -> list[Copy]:
     """Return the copies, oldest first."""
-    return [copy for path in sorted((directory / DIRECTORY).glob("*.json")) if (copy := load(path, Copy))]
+    paths = sorted((directory / DIRECTORY).glob("*.json"))
+    return [copy for path in paths if (copy := _file(path.name, Copy).load(path.parent))]
 
 
 def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cancelled: Callable[[], bool]) -> None:
@@ -153,17 +147,17 @@ def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cance
         remove(target)  # what an interrupted attempt has left
         _copy_data(directory, files, request, is_cancelled)
         record(directory, request.copy)
-        store(directory / COVERED, Covered(request.gtids))
+        COVERED.save(directory, Covered(request.gtids))
     except OSError as error:
         with contextlib.suppress(OSError):
             remove(target)
-        store(directory / REQUEST, msgspec.structs.replace(request, error=str(error)))
+        REQUEST.save(directory, msgspec.structs.replace(request, error=str(error)))
     else:
-        (directory / REQUEST).unlink()
+        (directory / REQUEST.name).unlink()
 
 
 def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancelled: Callable[[], bool]) -> None:
-    target, deadline = Path(request.copy.path), time.monotonic() + COPY_SECONDS_MAX
+    target, deadline = Path(request.copy.path), Deadline(COPY_SECONDS_MAX)
     is_own = target.parent == directory / DIRECTORY
     with contextlib.nullcontext() if is_own else untrusted_files.acting_as(files.owner):
         target.parent.mkdir(mode=0o700, exist_ok=True)
@@ -174,7 +168,7 @@ def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancell
     def why_to_stop() -> str:
         if is_crowded(target, request.copy.bytes):
             return f"the disk of {target} is getting full"
-        return "the copy was cancelled" if is_cancelled() else "out of time" if time.monotonic() > deadline else ""
+        return "the copy was cancelled" if is_cancelled() else "out of time" if deadline.has_passed else ""
 
     places = {".": [str(Path(files.datadir, name)) for name in request.inside]}
     for path in request.outside:  # `cp --parents` of coreutils 9.1 fails for absolute paths
@@ -226,14 +220,9 @@ def copy_logs(logs: Sequence[Path], target: Path, *, owner: int | None) -> None:
 
 def remove(copy: Path) -> None:
     """Delete a copy, if it exists. Follows no link that mysqld's user could have made. Raises OSError."""
-    with contextlib.suppress(FileNotFoundError), _opened(copy.parent) as parent:
-        shutil.rmtree(copy.name, dir_fd=parent)
-
-
-@contextlib.contextmanager
-def _opened(directory: Path) -> Iterator[int]:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
+    with contextlib.suppress(FileNotFoundError):
+        parent = os.open(copy.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        try:
+            shutil.rmtree(copy.name, dir_fd=parent)
+        finally:
+            os.close(parent)

@@ -26,8 +26,7 @@ from raftctl.controller.process.tasks import keep_alive, notify, retried, set_ro
 from raftctl.durable_file import write_durably
 from raftctl.errors import RaftctlError, UsageError
 from raftctl.inventory.notify_settings import Receivers
-from raftctl.member_files import config
-from raftctl.member_files.config import ControllerConfig, Secrets, load, load_secrets
+from raftctl.member_files.config import ControllerConfig, Secrets, dump, load, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.notify import ON_EVENT, load_receivers
 
@@ -124,33 +123,31 @@ async def _api(node: Node, config: ControllerConfig) -> AsyncIterator[None]:
             await port.renew(contexts.api)
             await node.raft.connections_renewed()
 
-        watching = asyncio.create_task(retried("watching certificates", lambda: node.certificates.watch(changed)))
+        watching = asyncio.create_task(retried(node.certificates.what, lambda: node.certificates.watch(changed)))
         try:
             yield
         finally:
             watching.cancel()
 
 
-# Keep `bootstrap` of 1.0.0 away from a cluster that 1.0.0 cannot run. That release does not look at the cluster
-# version. It would install itself on all hosts, and no controller would start again. But it refuses, before any change,
-# if a `controller.yaml` has an unknown key. So each controller adds one.
-
-
 def guard(path: Path, log: ClusterLog) -> None:
-    """Add the key to the configuration at `path` as soon as the state of `log` calls for it."""
+    """Keep `bootstrap` of 1.0.0 away as soon as the state of `log` is one that 1.0.0 cannot run.
+
+    That release does not look at the cluster version. It would install itself on all hosts, and no controller would
+    start again. But it refuses, before any change, if a `controller.yaml` has an unknown key. So add one to `path`."""
 
     def changed(before: ClusterState, after: ClusterState) -> None:
         if before.cluster_version == FIRST_CLUSTER_VERSION < after.cluster_version:
-            asyncio.get_running_loop().run_in_executor(None, forbid_rollback, path)
+            asyncio.get_running_loop().run_in_executor(None, _forbid_rollback, path)
 
     changed(ClusterState(), log.state)
     log.listen(changed)
 
 
-def forbid_rollback(path: Path) -> None:
+def _forbid_rollback(path: Path) -> None:
     """Add the key to the configuration at `path`. Never raises: the cluster works without it."""
     try:
-        if not (now := config.load(path)).no_rollback_to:
-            write_durably(path, config.dump(msgspec.structs.replace(now, no_rollback_to=FIRST_RELEASE)), mode=0o600)
+        if not (now := load(path)).no_rollback_to:
+            write_durably(path, dump(msgspec.structs.replace(now, no_rollback_to=FIRST_RELEASE)), mode=0o600)
     except (OSError, UsageError) as error:
         logger.warning("cannot note in %s that raftctl %s must not be installed: %s", path, FIRST_RELEASE, error)

@@ -7,7 +7,7 @@ import contextlib
 import logging
 import math
 import os
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -23,15 +23,15 @@ from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
-from raftctl.consensus.types import Config, NotLeader, RaftEvent, Role
+from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks, RoleHooks, SwitchoverHook
 from raftctl.controller.coordination.known_members import KnownMembers, check_guests, introduce
-from raftctl.controller.coordination.leader import Leader
-from raftctl.controller.coordination.messages import OperationResult, no_quorum, outcome_unknown
+from raftctl.controller.coordination.leader import Leader, result_of
+from raftctl.controller.coordination.messages import OperationResult
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.credentials import Certificates, SecretsFile
@@ -41,11 +41,10 @@ from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.controller.process import clock
-from raftctl.controller.process.tasks import in_background, retried
+from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
-from raftctl.controller.watchers.scheduled_events import EventKeeper
-from raftctl.errors import MySQLError
+from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.hosts.local_services import local_services
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets
@@ -53,7 +52,7 @@ from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.role_hooks import Standing, standing
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
-from raftctl.raftnode.raft_node import ProposalLost, RaftNode
+from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address
 from raftctl.secret import Secret
 
@@ -92,12 +91,7 @@ class Node:
         self.requests = LeaderRequests(
             me=self.name, raft=self.raft, serve=self._serve, interval=config.raft.heartbeat_interval
         )
-        self.questions = MemberQuestions(
-            send=self.raft.send_app,
-            holdings=self._holdings,
-            fence=self._fence_lost,
-            facts=self.facts,
-        )
+        self.questions = MemberQuestions(send=self.raft.send_app, fence=self._fence_lost, facts=self.facts)
         self._reporter = Reporter(
             me=self.name,
             raft=self.raft,
@@ -119,7 +113,6 @@ class Node:
             questions=self.questions,
             poke=self._poke,
         )
-        self._events: EventKeeper | None = None
         self.reconciler, self.watchdog = self._make_mysqld_parts()
         hooks = Hooks.of(config)
         self.role_hooks, self._switchover_hook = self._make_hooks(hooks)
@@ -207,21 +200,18 @@ class Node:
             members=lambda: self.members,
             password=self._password,
             held_by=self.questions.held_by,
+            events_of=self.questions.events_of,
+            ask_leader=self.requests.ask,
+            report_now=self._mysqld_changed,
             reports=self.leader.book.all_latest,
             hears=lambda member: not self.leader.unheard((member,)),
             leader=lambda: self.raft.status().leader,
             cluster_id=self.config.cluster_id,
             clock=clock.now,
         )
-        reconciler = MysqldReconciler(
-            context,
-            lease=self.lease,
-            show=lambda certificate: self.requests.ask(messages.ShowCertificate(certificate)),
-            on_change=self._mysqld_changed,
-            returns=self._current.incarnation > incarnation.FIRST,
-        )
-        self._events = EventKeeper(context, report=self.report, ask=self.questions.events_of)
-        self.questions.events = self._events.answer
+        reconciler = MysqldReconciler(context, lease=self.lease, returns=self._current.incarnation > incarnation.FIRST)
+        self.questions.events = reconciler.watcher(ScheduledEventsWatch).answer
+        self.questions.holdings = reconciler.holdings
         watchdog = WatchdogLink(
             files=WatchdogFiles(self._directory),
             services=context.services,
@@ -290,25 +280,12 @@ class Node:
             tasks["introducing this host"] = partial(
                 introduce, self.name, self.known, self.raft, lambda: self.certificates.contexts.peers.client
             )
-        if self._secrets_file is not None:
-            tasks["watching secrets"] = partial(self._secrets_file.watch, self._secrets_changed)
+        if self._secrets_file is not None and self.reconciler is not None:
+            tasks[SecretsFile.what] = partial(self._secrets_file.watch, self.reconciler.passwords_changed)
         if self.reconciler is not None:
             tasks["watching mysqld"] = self.reconciler.run
             tasks["watching the lease"] = self.reconciler.watch_lease
-            tasks["keeping the failsafe"] = self.reconciler.failsafe.run
-            tasks["keeping the VIP"] = self.reconciler.vip.run
-            tasks["syncing the relay log"] = self.reconciler.keep_relay_log_synced
-            tasks["checking for errant transactions"] = self.reconciler.errant.run
-            tasks["examining errant transactions"] = self.reconciler.harmless.run
-            tasks["checking for damaged data"] = self.reconciler.corruption.run
-            tasks["checking the requirements"] = self.reconciler.fitness.run
-            tasks["comparing certificates"] = self.reconciler.certificate.run
-            tasks["rehearsing a failover"] = self.reconciler.rehearsals.run
-            tasks["watching the progress of writes"] = self.reconciler.progress.run
-            tasks["saving what mysqld holds"] = self.reconciler.keep_held_saved
-            tasks["looking after kept data"] = self.reconciler.keeper.run
-        if self._events is not None:
-            tasks["keeping scheduled events"] = self._events.run
+            tasks |= {watcher.what: watcher.run for watcher in self.reconciler.watchers.values()}
         if self.watchdog is not None:
             tasks["watching the watchdog"] = self.watchdog.run
         return tasks
@@ -328,18 +305,16 @@ class Node:
 
     async def _confirm(self) -> None:
         """Wait until a majority confirms that the applied state is current (rule R3)."""
-        while True:
-            try:
+        index = None
+        while index is None:
+            with contextlib.suppress(TimeoutError):
                 index = await self.raft.read_index(timeout=CONFIRM_SECONDS)
-            except TimeoutError:
-                continue
-            logger.info("this controller has caught up with the leader (Raft log index %d)", index)
-            self._confirmed = True
-            self.known.log_confirmed()
-            if self.reconciler is not None:
-                self.reconciler.confirmed = True
-                self.reconciler.poke()
-            return
+        logger.info("this controller has caught up with the leader (Raft log index %d)", index)
+        self._confirmed = True
+        self.known.log_confirmed()
+        if self.reconciler is not None:
+            self.reconciler.confirmed = True
+            self.reconciler.poke()
 
     # --- Raft ------------------------------------------------------------------------------------------
 
@@ -389,41 +364,31 @@ class Node:
         while True:
             try:
                 await asyncio.to_thread(incarnation.join_with_empty_log, self._directory, later, branch)
+                break
             except OSError as error:
                 logger.error("cannot create a new Raft log in %s: %s", self._directory, error.strerror)
                 await asyncio.sleep(RETRY_SECONDS)
-            else:
-                break
         self.superseded.set()
 
     # --- requests --------------------------------------------------------------------------------------
 
     async def find_leader(self, timeout: float = LEADER_SECONDS) -> str:
         """Wait for a leader and return its name, "" if there is none within `timeout` seconds."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
-                while not (leader := self.raft.status().leader):  # noqa: ASYNC110 (no event to wait for)
-                    await asyncio.sleep(self.config.raft.heartbeat_interval)
-                return leader
-        return ""
+        await until(lambda: self.raft.status().leader, timeout=timeout, every=self.config.raft.heartbeat_interval)
+        return self.raft.status().leader
 
     async def carry_out(
         self, request: PlannedRequest, *, dry_run: bool, is_wanted: Callable[[], bool] = lambda: True
     ) -> OperationResult:
         """Carry out an operator's request as the leader. Never raises, even if the leadership is lost."""
-        return await _result(self._switchover_hook.carry_out(request, dry_run=dry_run, is_wanted=is_wanted))
+        return await result_of(self._switchover_hook.carry_out(request, dry_run=dry_run, is_wanted=is_wanted))
 
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` as the leader. A failure is returned in the result, not raised."""
-        return await _result(self.leader.commit(command))
+        return await result_of(self.leader.commit(command))
 
     async def _serve(self, member: str, request: messages.MemberRequest) -> OperationResult:
-        return await _result(self.leader.serve(member, request))
-
-    async def _holdings(self, member: str, for_clone: bool) -> GTIDSet:
-        if self.reconciler is None:
-            raise MySQLError("a witness has no mysqld")
-        return await self.reconciler.holdings(member, for_clone)
+        return await result_of(self.leader.serve(member, request))
 
     def _standing(self) -> Standing:
         if (mysqld := self.reconciler) is None:
@@ -494,14 +459,9 @@ class Node:
         for listener in self.mysqld_listeners:
             listener()
 
-    def _secrets_changed(self) -> None:
-        if self.reconciler is not None:
-            self.reconciler.passwords_changed()
-
     def _lease_extended(self, is_new: bool) -> None:
         if is_new and self.watchdog is not None:
             self.watchdog.renew()
-        if is_new:
             self._poke()
 
     def _poke(self) -> None:
@@ -530,12 +490,3 @@ class Node:
         self._leaving = True
         if self.watchdog is not None:
             self.watchdog.renew()
-
-
-async def _result(running: Awaitable[OperationResult]) -> OperationResult:
-    try:
-        return await running
-    except (NotLeader, ProposalLost) as error:
-        return no_quorum(str(error))
-    except TimeoutError:
-        return outcome_unknown("no majority of the controllers confirmed it in time")

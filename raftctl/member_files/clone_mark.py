@@ -9,8 +9,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.durable_file import sync_directory, write_durably
-from raftctl.formats import from_stored, to_stored
+from raftctl.member_files.state_file import StateFile
 
 FILE: Final = "rebuilding"
 
@@ -27,25 +26,8 @@ class Mark(msgspec.Struct, frozen=True):
     starts: int = 0
 
 
-def load(directory: Path) -> Mark | None:
-    """Return the record of an incomplete CLONE, or None. A damaged file counts as a record."""
-    try:
-        return from_stored((directory / FILE).read_bytes(), Mark, name=str(directory / FILE))
-    except FileNotFoundError:
-        return None
-    except msgspec.DecodeError:
-        return Mark(donor="")
-
-
-def save(directory: Path, mark: Mark) -> None:
-    """Write the mark to disk. Raises OSError."""
-    write_durably(directory / FILE, to_stored(mark))
-
-
-def remove(directory: Path) -> None:
-    """Delete the file that marks an incomplete CLONE. Raises OSError."""
-    (directory / FILE).unlink(missing_ok=True)
-    sync_directory(directory)
+_MARK: Final = StateFile(FILE, Mark, if_damaged=Mark(donor=""), must_be_readable=True)
+load, save, remove = _MARK.load, _MARK.save, _MARK.remove
 
 
 def count_start(directory: Path) -> bool:

@@ -16,6 +16,7 @@ import msgspec
 from raftctl.durable_file import write_durably
 from raftctl.errors import CorruptLogError
 from raftctl.formats import from_stored, to_stored
+from raftctl.member_files.state_file import StateFile
 from raftctl.raftnode.wal import FILE_NAME
 
 FILE: Final = "incarnation.json"
@@ -38,6 +39,9 @@ class LogOwner(msgspec.Struct, frozen=True):
 
     incarnation: int
     uid: str
+
+
+_OWNER: Final = StateFile(OWNER_FILE, LogOwner)
 
 
 def current(directory: Path) -> int:
@@ -78,9 +82,9 @@ def join_with_empty_log(directory: Path, incarnation: int, branch: str) -> None:
 
 def remember_log(directory: Path, owner: LogOwner) -> None:
     """Record that this host has a log, so that `require_log` notices if it is gone."""
-    if _owner(directory) != owner:
+    if _OWNER.load(directory) != owner:
         with contextlib.suppress(OSError):  # the file is optional: it only protects against a person's mistake
-            write_durably(directory / OWNER_FILE, to_stored(owner))
+            _OWNER.save(directory, owner)
 
 
 def require_log(directory: Path, owner: LogOwner) -> None:
@@ -88,17 +92,9 @@ def require_log(directory: Path, owner: LogOwner) -> None:
 
     With an empty log the host could vote twice in one term, and would lack entries that it has acknowledged."""
     log = log_directory(directory, owner.incarnation) / FILE_NAME
-    if _owner(directory) == owner and not log.exists():
+    if _OWNER.load(directory) == owner and not log.exists():
         raise CorruptLogError(
             f"{log} is missing. This file records the host's votes and the decisions that the host acknowledged",
             hint="if the file was moved, move it back. Otherwise, replace the host: `raftctl member remove NAME`, "
             "then `raftctl member add NAME`. Never restore an older copy of the file",
         )
-
-
-def _owner(directory: Path) -> LogOwner | None:
-    path = directory / OWNER_FILE
-    try:
-        return from_stored(path.read_bytes(), LogOwner, name=str(path))
-    except (OSError, msgspec.DecodeError):
-        return None  # this file only protects against a person's mistake

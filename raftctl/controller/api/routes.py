@@ -1,7 +1,7 @@
 """The controller's HTTP API. `authority.MAY_CALL` defines who may call which path.
 
 Every change is a POST. Only the leader carries it out; other controllers answer with the leader's name and address.
-"""
+An invalid request changes nothing."""
 
 from __future__ import annotations
 
@@ -50,6 +50,7 @@ from raftctl.controller.coordination.messages import (
 )
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
+from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.migrations.old_names import todays_body, with_old_fields
@@ -64,6 +65,7 @@ logger = logging.getLogger(__name__)
 strangers = logging.getLogger(STRANGERS)
 
 BODY_BYTES_MAX: Final = 1 << 20
+BODY_SECONDS: Final = 10.0
 STATUS_SECONDS: Final = 1.0
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -79,8 +81,6 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
     "/v1/members/drain": DrainRequest,
     "/v1/members/undrain": UndrainRequest,
 }
-
-BODY_SECONDS: Final = 10.0
 _DRY_RUN: Final = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 
 
@@ -172,7 +172,7 @@ class Api:
 
     async def member(self, _: web.Request) -> web.Response:
         if self._node.reconciler is not None:
-            self._node.reconciler.rehearsals.asked()
+            self._node.reconciler.watcher(RehearsalWatch).asked()
         return _json(self._node.facts())
 
     async def status(self, _: web.Request) -> web.Response:
@@ -213,7 +213,7 @@ class Api:
         """Create a handler that lets the leader plan and carry out a request. `?dry_run=1` only plans it."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
-            dry_run = is_dry_run(request)
+            dry_run = _is_dry_run(request)
             body = await read_body(request, kind)
 
             def is_wanted() -> bool:
@@ -227,19 +227,19 @@ class Api:
         """Create a handler that commits `command(body)` to the Raft log, without the planner."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
-            refuse_parameters(request)
+            _refuse_parameters(request)
             body = await read_body(request, kind)
             return await self._on_leader(lambda: self._node.commit(command(body)))
 
         return handle
 
     async def settings(self, request: web.Request) -> web.Response:
-        refuse_parameters(request)
-        command = await read_settings(request, self._node.state)
+        _refuse_parameters(request)
+        command = await _read_settings(request, self._node.state)
         return await self._on_leader(lambda: self._node.commit(command))
 
     async def init(self, request: web.Request) -> web.Response:
-        refuse_parameters(request)
+        _refuse_parameters(request)
         command = await read_body(request, InitCluster)
         if wrong := what_is_foreign(command, self._node.config):
             return _answer(409, reason="another-cluster", text=wrong)
@@ -247,7 +247,7 @@ class Api:
 
     async def pre_stop(self, request: web.Request) -> web.Response:
         """Ask the leader to make another member primary, because this host's mysqld is about to stop."""
-        refuse_parameters(request)
+        _refuse_parameters(request)
         return _outcome(await self._node.requests.ask(PreStop()))
 
     async def introduce(self, request: web.Request) -> web.Response:
@@ -332,9 +332,6 @@ def _refused(result: OperationResult) -> web.Response:
     return _json(result, status={NO_QUORUM: 503, OUTCOME_UNKNOWN: 504}.get(result.reason, 409))
 
 
-# Read and check API requests. An invalid request changes nothing.
-
-
 async def read_body(request: web.Request, kind: type[Any]) -> Any:
     """Read the body as `kind`. Raises HTTPBadRequest or HTTPRequestTimeout."""
     try:
@@ -352,7 +349,7 @@ class _NamedSettings(msgspec.Struct):
     settings: dict[str, msgspec.Raw]
 
 
-async def read_settings(request: web.Request, state: ClusterState) -> ChangeSettings:
+async def _read_settings(request: web.Request, state: ClusterState) -> ChangeSettings:
     """Read a change of the settings. Raises the same errors as `read_body`.
 
     A client that is older than a setting leaves it out, and must not reset it: the setting keeps its value."""
@@ -364,16 +361,16 @@ async def read_settings(request: web.Request, state: ClusterState) -> ChangeSett
     return ChangeSettings(by=body.by, replaces=-1 if is_stale else body.replaces, settings=settings)
 
 
-def is_dry_run(request: web.Request) -> bool:
+def _is_dry_run(request: web.Request) -> bool:
     """Whether the request has `?dry_run=1`. Raises HTTPBadRequest for an unknown value."""
-    refuse_parameters(request, "dry_run")
+    _refuse_parameters(request, "dry_run")
     given = ",".join(request.query.getall("dry_run", ["0"])).lower()
     if given not in _DRY_RUN:
         raise web.HTTPBadRequest(text=f"dry_run must be one of {', '.join(_DRY_RUN)}")
     return _DRY_RUN[given]
 
 
-def refuse_parameters(request: web.Request, *known: str) -> None:
+def _refuse_parameters(request: web.Request, *known: str) -> None:
     """Raise HTTPBadRequest if the request has a parameter that is not in `known`."""
     if unknown := sorted(set(request.query) - set(known)):
         raise web.HTTPBadRequest(text=f"unknown parameter: {', '.join(unknown)}")

@@ -1,4 +1,4 @@
-"""Send questions to other controllers, and match each answer to its question."""
+"""Ask the leader or another member over the Raft connections, and handle the messages that arrive there."""
 
 from __future__ import annotations
 
@@ -84,9 +84,6 @@ class Calls(Generic[Result]):
                 future.set_result(None)
 
 
-# Send this controller's requests to the Raft leader, and wait for its answers.
-
-
 @dataclasses.dataclass(kw_only=True)
 class LeaderRequests:
     """Sends requests to the leader.
@@ -126,21 +123,18 @@ class LeaderRequests:
         self._calls.answered(peer, answer.request_id, answer.result)
 
 
-# Send questions and answers between controllers, over the Raft connections.
-
-
 @dataclasses.dataclass(kw_only=True)
 class MemberQuestions:
     """Asks other members, and answers their questions.
 
-    Four callbacks give the answers: `holdings` returns the GTIDs of this host's mysqld or raises MySQLError, `fence`
-    fences the old primary, `facts` returns the content of `GET /v1/member`, and `events` is `EventKeeper.answer`.
-    `switchover` is `SwitchoverHook.serve`."""
+    Callbacks give the answers: `holdings` returns the GTIDs of this host's mysqld or raises MySQLError, `fence`
+    fences the old primary, `facts` returns the content of `GET /v1/member`.
+    `events` is `ScheduledEventsWatch.answer`, and `switchover` is `SwitchoverHook.serve`."""
 
     send: Callable[[str, bytes], bool]
-    holdings: Callable[[str, bool], Awaitable[GTIDSet]]
     fence: Callable[[int], Awaitable[tuple[str, bool]]]
     facts: Callable[[], MemberFacts]
+    holdings: Callable[[str, bool], Awaitable[GTIDSet]] | None = None
     events: Callable[[], EventList | None] = lambda: None
     switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
 
@@ -188,6 +182,8 @@ class MemberQuestions:
         """Answer the question of `member`. Never raises."""
         match ask.question:
             case Holdings(for_clone):
+                if self.holdings is None:
+                    return MemberAnswer(ask.request_id, done=False, text="a witness has no mysqld")
                 try:
                     return MemberAnswer(ask.request_id, done=True, held=await self.holdings(member, for_clone))
                 except MySQLError as error:
@@ -203,11 +199,10 @@ class MemberQuestions:
                 return MemberAnswer(ask.request_id, done=True, facts=self.facts())
 
 
-# Pass each message from another controller to the part that handles it.
-
-
 @dataclasses.dataclass(kw_only=True)
 class Dispatcher:
+    """Passes each message from another controller to the part that handles it."""
+
     me: str
     raft: RaftNode
     log: ClusterLog

@@ -16,11 +16,14 @@ from typing import Final
 
 import msgspec
 
+from raftctl.backoff import doubled
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event, Severity
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import NO_QUORUM, MemberRequest, OperationResult, WriteHistory
 from raftctl.controller.process.tasks import wait_for
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.proofs import Answer
 
 ENTRIES_MAX: Final = 200  # the oldest are dropped; they are in this host's log file too
 RETRY_SECONDS: Final = 1.0
@@ -58,7 +61,7 @@ class _Repeated:
     count: int = 0
     last_at: float = 0.0
     due_at: float = float("-inf")
-    hold_seconds: float = HOLD_SECONDS
+    holds: int = 0
     held: Record | None = None
     names: list[str] = dataclasses.field(default_factory=list)
 
@@ -72,7 +75,7 @@ class _Repeated:
         self.held, self.names = None, []
         if self.count >= FREE_REPEATS:
             longest = INFO_HOLD_SECONDS_MAX if event.severity is Severity.INFO else HOLD_SECONDS_MAX
-            self.due_at, self.hold_seconds = now + self.hold_seconds, min(2 * self.hold_seconds, longest)
+            self.due_at, self.holds = now + doubled(HOLD_SECONDS, self.holds, most=longest), self.holds + 1
         if self.count <= FREE_REPEATS:
             return record
         others = ", ".join(name for name in names if name not in _NAME.findall(record.why))
@@ -139,3 +142,41 @@ class History:
             request = WriteHistory(self.waiting.popleft())
             while (await ask(request)).reason == NO_QUORUM:  # noqa: ASYNC110 (no event to wait for)
                 await asyncio.sleep(RETRY_SECONDS)
+
+
+def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:
+    """Return the kind and text of an action's history entry. None if it needs none."""
+    names = ", ".join(answer) if isinstance(answer, tuple) else ""
+    match action:
+        case do.PointTo(source):
+            return Event.REJOINED, f"follows {source}; no rebuild"
+        case do.ClearDelay(seconds):
+            return Event.DELAY_REMOVED, f"SOURCE_DELAY was {seconds} s: only a member with the role async keeps a delay"
+        case do.DiscardRelayLog():
+            return Event.RELAY_LOG_DISCARDED, "it receives what it lacks from the primary"
+        case do.CaughtUp():
+            return Event.CAUGHT_UP, "it had lost power or data, and has all acknowledged writes again"
+        case do.EnableWrites():
+            return Event.OPENED, ""
+        case do.KeepSettings():
+            return Event.SETTINGS_RESTORED, f"{'; '.join(action.found)}: acknowledged writes depend on these settings"
+        case do.RaiseAcks(acks):
+            return Event.OUTSIDER_COUNTED, f"an outsider uses semi-sync, so commits wait for {acks} acknowledgements"
+        case do.DisconnectReaders():
+            return Event.OUTSIDER_DISCONNECTED, "commits waited for an outsider that did not acknowledge them"
+        case do.CheckAccounts() | do.RepairAccounts() if names:
+            return Event.ACCOUNTS_MISSING, f"{names}: created again"
+        case do.RepairAccounts(members, own):
+            whose = ", ".join([*(["the controller"] if own else []), *members])
+            return Event.ACCOUNTS_REPAIRED, f"mysqld had refused the account of {whose} in a rehearsal"
+        case do.HoldWrites():
+            return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
+        case do.UnlockAccounts() if names:
+            return Event.SESSIONS_ENDED, f"sessions of users {names} kept this server from accepting a group member"
+        case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() | do.EndTransactions() if names:
+            return Event.SESSIONS_ENDED, f"sessions of users {names} blocked a change of primary or of the sync set"
+        case do.FreeGTIDs() if names:
+            return Event.SESSIONS_ENDED, f"idle sessions of users {names} had set gtid_next, which blocked replication"
+        case do.EndQueries() if names:
+            return Event.QUERIES_ENDED, f"queries by users {names} blocked a change of primary or of the sync set"
+    return None

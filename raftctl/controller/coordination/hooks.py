@@ -1,8 +1,6 @@
-"""Run one of the operator's programs (hooks), with the variables that all of them get.
+"""Run the operator's programs (hooks), and decide when those about a change of primary are due.
 
-Other modules decide when: `role_hooks` for `after_promote` and `after_demote`, `switchover_hook` for
-`before_switchover`, and `outside_fencing` for `fence`. They also write the result to the history.
-`raftctl.controller.notifications` runs `on_event`."""
+`outside_fencing` decides about `fence`, and `raftctl.controller.notifications` about `on_event`."""
 
 from __future__ import annotations
 
@@ -26,11 +24,10 @@ from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.messages import OperationResult, PlannedSwitchover, refused
-from raftctl.controller.process.tasks import in_own_thread, wait_for
-from raftctl.durable_file import write_durably
-from raftctl.formats import from_stored, to_stored
+from raftctl.controller.process.tasks import in_own_thread, until, wait_for
 from raftctl.hosts.hook_launcher import RUN_DIRECTORY, SPARE_SECONDS, HookLauncher, Outcome
 from raftctl.member_files.config import ControllerConfig
+from raftctl.member_files.state_file import StateFile
 from raftctl.planner.local import role_hooks as rules
 from raftctl.planner.local.role_hooks import AFTER_DEMOTE, AFTER_PROMOTE, RoleRecord, Standing
 from raftctl.planner.refusal import Reason, Refusal
@@ -39,8 +36,7 @@ logger = logging.getLogger(__name__)
 
 HOOK_SECONDS: Final = 60.0
 
-
-FILE: Final = "hooks.json"
+FILE: Final = StateFile("hooks.json", RoleRecord)
 LOOK_SECONDS: Final = 0.5  # changes of the state and of mysqld end the pause at once
 SUCCESSOR_SECONDS: Final = 2.0  # `after_demote` waits this long to learn who takes over
 SAVE_SECONDS: Final = 1.0  # a stalled disk delays a hook no longer
@@ -52,7 +48,7 @@ _POLL_SECONDS: Final = 0.05
 BEFORE_SWITCHOVER: Final = "before_switchover"
 _VERDICT_POLL_SECONDS: Final = 0.1
 
-Verdict = tuple[bool, str]
+Verdict = tuple[bool, str]  # whether the hook agrees, and one line that says how it ended
 
 
 @dataclasses.dataclass(kw_only=True)
@@ -78,9 +74,9 @@ class Hooks:
     ) -> Outcome:
         """Run the program of `event`, with the variables `about` besides the usual ones. Never raises.
 
-        A `name` from `run_name` lets a later controller `collect` the result. Cancelling does not end the program."""
+        A `name` from `_run_name` lets a later controller `collect` the result. Cancelling does not end the program."""
         program, variables = self.programs[event], self._variables(event, state) | dict(about)
-        run = partial(self.launcher.run, name or run_name(event), program, variables, self.timeout, stdin=stdin)
+        run = partial(self.launcher.run, name or _run_name(event), program, variables, self.timeout, stdin=stdin)
         outcome = await in_own_thread(run)
         logger.info("hook %s (%s): %s", event, program, outcome.text)
         return outcome
@@ -96,28 +92,28 @@ class Hooks:
             "RAFTCTL_MEMBER": self.me,
             "RAFTCTL_EPOCH": str(state.epoch),
             "RAFTCTL_PRIMARY": state.primary,
-            "RAFTCTL_PRIMARY_ADDRESS": mysql_address(state, state.primary),
+            "RAFTCTL_PRIMARY_ADDRESS": _mysql_address(state, state.primary),
             "RAFTCTL_PREVIOUS_PRIMARY": state.previous_primary,
         }
 
 
-def run_name(event: str) -> str:
+def _run_name(event: str) -> str:
     """Return a new name for one run of a hook."""
     return f"{event}-{secrets.token_hex(6)}"
 
 
-def mysql_address(state: ClusterState, member: str) -> str:
+def _mysql_address(state: ClusterState, member: str) -> str:
     return (state.members[member].mysql or "") if member in state.members else ""
-
-
-# Run `after_promote` and `after_demote` on this host, one at a time. `planner.local.role_hooks` says when. Nothing in a
-# change of primary waits for them. A file remembers what is due, so a hook is not missed if the controller or the host
-# dies. It runs a second time if its result was lost.
 
 
 @dataclasses.dataclass(kw_only=True)
 class RoleHooks:
-    """`is_current()` is False while a starting controller replays old log entries."""
+    """Runs `after_promote` and `after_demote` on this host, one at a time. `planner.local.role_hooks` says when.
+
+    Nothing in a change of primary waits for them. A file remembers what is due, so a hook is not missed if the
+    controller or the host dies. It runs a second time if its result was lost.
+
+    `is_current()` is False while a starting controller replays old log entries."""
 
     hooks: Hooks
     history: History
@@ -129,10 +125,11 @@ class RoleHooks:
 
     def __post_init__(self) -> None:
         self._is_used = any(event in self.hooks.programs for event in (AFTER_PROMOTE, AFTER_DEMOTE))
-        self._record = self._read() if self._is_used else None
+        stored = FILE.load(self.directory) if self._is_used else None
+        self._record = stored if stored and stored.cluster_id == self.cluster_id else None
         self._wake = asyncio.Event()
         self._saving = ThreadPoolExecutor(1, thread_name_prefix="hooks")
-        self._saved: asyncio.Future[None] | None = None
+        self._saved: asyncio.Future[bool] | None = None
 
     def state_changed(self, before: ClusterState, _: ClusterState) -> None:
         self._begin_record(before)
@@ -162,12 +159,7 @@ class RoleHooks:
 
     async def finished(self, seconds: float) -> bool:
         """Wait until no hook runs or is due. Return False if that takes longer than `seconds`."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                while self._is_busy():  # noqa: ASYNC110
-                    await asyncio.sleep(_POLL_SECONDS)
-                return True
-        return False
+        return await until(lambda: not self._is_busy(), timeout=seconds, every=_POLL_SECONDS)
 
     def _is_busy(self) -> bool:
         return bool(self._due() or (self._record is not None and self._record.running))
@@ -180,7 +172,7 @@ class RoleHooks:
         is_set = event in self.hooks.programs
         state = await self._after_demotion() if event == AFTER_DEMOTE and is_set else self.state()
         assert self._record is not None
-        record = rules.begun(self._record, event, run_name(event), state.epoch)
+        record = rules.begun(self._record, event, _run_name(event), state.epoch)
         if not is_set:
             self._keep(rules.ended(record, has_run=True))
             return
@@ -220,38 +212,20 @@ class RoleHooks:
         if self._record is None and self._is_used and self.is_current():
             self._keep(rules.first_record(self.cluster_id, state, self.hooks.me))
 
-    def _read(self) -> RoleRecord | None:
-        path = self.directory / FILE
-        try:
-            stored = from_stored(path.read_bytes(), RoleRecord, name=str(path))
-        except (OSError, msgspec.DecodeError):  # the file is missing or damaged
-            return None
-        return stored if stored.cluster_id == self.cluster_id else None
-
     def _keep(self, record: RoleRecord) -> None:
         if record != self._record:
             self._record = record
-            self._saved = asyncio.get_running_loop().run_in_executor(self._saving, self._write, record)
-
-    def _write(self, record: RoleRecord) -> None:
-        try:
-            write_durably(self.directory / FILE, to_stored(record))
-        except OSError as error:  # the record lasts until the controller ends
-            logger.warning("cannot write %s: %s", self.directory / FILE, error.strerror)
-
-
-# Ask the hook `before_switchover` before the leader carries out an operator's request that moves the primary. The hook
-# runs outside the leader's loop, and the log holds nothing until it has agreed. So it delays no failover. A planned
-# stop of mysqld does not ask: mysqld stops anyway, and a refusal would only turn it into a failover.
-
-
-"""Whether the hook agrees, and one line that says how it ended."""
+            self._saved = asyncio.wrap_future(self._saving.submit(FILE.try_save, self.directory, record))
 
 
 @dataclasses.dataclass(kw_only=True)
 class SwitchoverHook:
-    """`ask(member, planned, seconds)` calls `serve` on another member.
+    """Asks `before_switchover` before the leader carries out an operator's request that moves the primary.
 
+    The hook runs outside the leader's loop, and the log holds nothing until it has agreed. So it delays no failover.
+    A planned stop of mysqld does not ask: mysqld stops anyway, and a refusal would only turn it into a failover.
+
+    `ask(member, planned, seconds)` calls `serve` on another member.
     `earlier_hooks(seconds)` waits for this host's `after_promote` and `after_demote`, and says whether they ended."""
 
     hooks: Hooks
@@ -303,13 +277,13 @@ class SwitchoverHook:
         self._is_asking = True
         asking = asyncio.create_task(self._verdict(state, planned))
         try:
-            while not asking.done() and not self._overtaken(state, is_wanted):
+            while not asking.done() and not self._cancellation(state, is_wanted):
                 await asyncio.wait([asking], timeout=_VERDICT_POLL_SECONDS)
             if not asking.done():
-                overtaken = self._overtaken(state, is_wanted)
-                assert overtaken is not None
-                await self._record(state.primary, overtaken.text, planned)
-                return overtaken
+                cancellation = self._cancellation(state, is_wanted)
+                assert cancellation is not None
+                await self._record(state.primary, cancellation.text, planned)
+                return cancellation
             host, (agrees, text) = asking.result()
             await self._record(host, text, planned)
         finally:
@@ -318,9 +292,9 @@ class SwitchoverHook:
         if not agrees:
             text = f"the hook {BEFORE_SWITCHOVER} on {host} refused the switchover to {planned.target}: {text}"
             return Refusal(Reason.HOOK_REFUSED, text, host, "nothing was changed. Remove the cause, then try again")
-        return self._overtaken(state, is_wanted)
+        return self._cancellation(state, is_wanted)
 
-    def _overtaken(self, before: ClusterState, is_wanted: Callable[[], bool]) -> Refusal | None:
+    def _cancellation(self, before: ClusterState, is_wanted: Callable[[], bool]) -> Refusal | None:
         if self.state().epoch != before.epoch:
             return Refusal(Reason.CHANGE_UNDER_WAY, "no switchover: another change of primary began during the hook")
         if not is_wanted():
@@ -368,7 +342,7 @@ class SwitchoverHook:
             return False, "cannot run it: another change of primary has begun"
         about = {
             "RAFTCTL_TARGET": planned.target,
-            "RAFTCTL_TARGET_ADDRESS": mysql_address(state, planned.target),
+            "RAFTCTL_TARGET_ADDRESS": _mysql_address(state, planned.target),
             "RAFTCTL_REQUESTED_BY": planned.by,
         }
         outcome = await self.hooks.run(BEFORE_SWITCHOVER, state, about)

@@ -2,7 +2,15 @@
 
 Normally the Raft log names the members. But a starting controller must reach its peers before it has the newest log.
 Its configuration file is not enough: all members listed there may have been replaced since the bootstrap.
-So the controller saves the last known members in `members.json`."""
+So the controller saves the last known members in `members.json`.
+
+A member that was off while a host was added refuses the new host's Raft connections. If the two are needed for a
+majority, no leader can tell it of the change. So the new host introduces itself, with its list, at that member's API.
+
+A removed host still has a valid certificate. It is refused if that is older than the last change of members that the
+receiver knows. But the receiver cannot recognize a host that was both added and removed meanwhile. So the sender only
+becomes a guest, which may exchange Raft messages. Raft's safety does not depend on who is connected: a vote counts only
+in the candidate's own configuration, and each majority of an outdated one includes a voter with a newer log."""
 
 from __future__ import annotations
 
@@ -23,8 +31,8 @@ from raftctl.cluster.membership import what_is_wrong
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.process.tasks import rest
-from raftctl.durable_file import write_durably
-from raftctl.formats import from_stored, to_stored
+from raftctl.formats import from_stored
+from raftctl.member_files.state_file import StateFile
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address
 from raftctl.tls import BACKDATED_SECONDS, Subject
@@ -33,7 +41,6 @@ logger = logging.getLogger(__name__)
 
 FILE: Final = "members.json"
 OLDEST: Final = -1  # the number of a list that any other list replaces
-
 PATH: Final = "/v1/introduce"
 PAUSE_SECONDS: Final = 3.0
 CALL_SECONDS: Final = 2.0
@@ -75,10 +82,7 @@ class MembersFile:
 
     def save(self, member_list: MemberList) -> None:
         """Save the list. A failure is only logged, because the file is rarely needed."""
-        try:
-            write_durably(self._path, to_stored(member_list))
-        except OSError as error:
-            logger.warning("cannot write %s: %s", self._path, error)
+        StateFile(FILE, MemberList).try_save(self._path.parent, member_list)
 
 
 class KnownMembers:
@@ -154,7 +158,7 @@ class KnownMembers:
 
     @property
     def offered(self) -> MemberList:
-        """The list with which this host introduces itself (`introductions`)."""
+        """The list with which this host introduces itself (`introduce`)."""
         return msgspec.structs.replace(self.newest, incarnation=self._incarnation)
 
     def introduced(self, member_list: MemberList, *, me: Subject, sender: Subject, issued_at: float) -> bool:
@@ -192,15 +196,6 @@ class KnownMembers:
     def _connect(self) -> None:
         assert self._raft is not None
         self._raft.set_peers(self.addresses, self.uids)
-
-
-# Make a new host known to a member that was off while it was added. That member refuses the new host's Raft
-# connections. If the two are needed for a majority, no leader can tell it of the change. So the new host sends its list
-# of members to that member's API. A removed host still has a valid certificate. It is refused if that is older than the
-# last change of members that the receiver knows. But the receiver cannot recognize a host that was both added and
-# removed meanwhile. So the sender only becomes a guest, which may exchange Raft messages. Raft's safety does not depend
-# on who is connected: a vote counts only in the candidate's own configuration, and each majority of an outdated one
-# includes a voter with a newer log.
 
 
 def issued_at(connection: ssl.SSLObject) -> float:

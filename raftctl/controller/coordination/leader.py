@@ -1,10 +1,10 @@
-"""The leader's loop: collect reports, ask the planner, propose its decision."""
+"""The leader: collect reports, ask the planner, propose its decision, and carry out requests."""
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 import msgspec
@@ -26,6 +26,8 @@ from raftctl.controller.coordination.messages import (
     PreStop,
     ShowCertificate,
     WriteHistory,
+    no_quorum,
+    outcome_unknown,
     refused,
     rejected,
 )
@@ -344,3 +346,13 @@ async def commit(log: ClusterLog, command: AnyCommand, view: Callable[[], Cluste
     if rejection := (await log.propose(command)).rejection:
         return rejected(rejection)
     return OperationResult(applied=True, index=log.applied_index)
+
+
+async def result_of(running: Awaitable[OperationResult]) -> OperationResult:
+    """Turn the errors of a request to `Leader` into its result."""
+    try:
+        return await running
+    except (NotLeader, ProposalLost) as error:
+        return no_quorum(str(error))
+    except TimeoutError:
+        return outcome_unknown("no majority of the controllers confirmed it in time")

@@ -1,4 +1,4 @@
-"""The objects that all modules of this package share."""
+"""What the reconciler and the watchers need of the rest of the controller."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from pathlib import Path
 
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.scheduled_events import EventList
 from raftctl.cluster.state import Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
+from raftctl.controller.coordination.messages import MemberRequest
 from raftctl.hosts.services import ServiceManager
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.secret import Secret
@@ -32,6 +34,9 @@ class MysqldContext:
     members: Callable[[], Mapping[str, Member]]
     password: Callable[[str, str], Secret]
     held_by: Callable[..., Awaitable[GTIDSet]]
+    events_of: Callable[[str], Awaitable[EventList | None]]  # asks the primary for its scheduled events
+    ask_leader: Callable[[MemberRequest], Awaitable[object]]
+    report_now: Callable[[], None] = lambda: None
     reports: Callable[[], Mapping[str, MemberReport]] = dict  # each member's latest
     hears: Callable[[str], bool] = lambda _: False  # whether that member's reports arrive
     leader: Callable[[], str] = str  # the Raft leader, "" if none is known

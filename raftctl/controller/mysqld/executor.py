@@ -18,12 +18,11 @@ from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.watchers.kept_data import Keeper
+from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.rehearsals import local_users
 from raftctl.controller.watchers.server_certificates import AuthorityFiles, authority_name
 from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
-from raftctl.hosts.boot import boot_id
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
@@ -81,6 +80,7 @@ class ActionExecutor:
         context: MysqldContext,
         *,
         authorities: AuthorityFiles,
+        unsynced: UnsyncedRelayLog,
         spare: Callable[[], Collection[int]],
         cloning: Callable[[str], None],
         kill: Callable[[], None],
@@ -94,11 +94,11 @@ class ActionExecutor:
         self._locking_epoch = 0
         self._group = GroupActions(context, authorities)
         self.group_record = self._group.record
-        self.unsynced = UnsyncedRelayLog(context.directory, boot=boot_id())
-        self._login = Remembered(context.directory / _SOURCE_LOGIN)
-        self._limits = Remembered(context.directory / _LIMITS_LIFTED)
-        self._accounts = Remembered(context.directory / _ACCOUNTS_MADE)
-        self._killed = Remembered(context.directory / "killed-in-group")
+        self._unsynced = unsynced
+        self._login = _Remembered(context.directory / _SOURCE_LOGIN)
+        self._limits = _Remembered(context.directory / _LIMITS_LIFTED)
+        self._accounts = _Remembered(context.directory / _ACCOUNTS_MADE)
+        self._killed = _Remembered(context.directory / "killed-in-group")
 
     def carry_out(self, action: do.Action, epoch: int = 0) -> Answer:
         """Run `action` and verify its effect. Raises MySQLError, HostError.
@@ -117,7 +117,7 @@ class ActionExecutor:
             case _ if type(action) in _FREEING:
                 return tuple(_FREEING[type(action)](self._open(), timeout=STATEMENT_SECONDS))
             case _:
-                with self.unsynced.noticing_errors():
+                with self._unsynced.noticing_errors():
                     return self._as_replica(self._open(), action)
         return None
 
@@ -136,9 +136,9 @@ class ActionExecutor:
             case do.ForgetSource():
                 replica.forget_source(conn, timeout=seconds)
             case do.SyncRelayLog(each_event):
-                (self.unsynced.end if each_event else self.unsynced.begin)(conn, timeout=seconds)
+                (self._unsynced.end if each_event else self._unsynced.begin)(conn, timeout=seconds)
             case do.CaughtUp():
-                self.unsynced.caught_up()
+                self._unsynced.caught_up()
             case do.ClearDelay():
                 replica.clear_delay(conn, timeout=seconds)
             case do.PointTo(primary, keeps_relay_log):
@@ -333,7 +333,7 @@ class ActionExecutor:
 
     # --- erasing (rule R15) ----------------------------------------------------------------------------
 
-    def discard_relay_log(self, held: GTIDSet, keeper: Keeper) -> None:
+    def discard_relay_log(self, held: GTIDSet, keeper: KeptDataWatch) -> None:
         """Delete the relay log. First keep a copy, unless the primary, which has `held`, is known to have all of it."""
         conn, state = self._open(), self._context.log.state
         channel = observe(conn).channel
@@ -426,7 +426,7 @@ class ActionExecutor:
         return self._context.password(accounts.replication_user(me.name), me.uid)
 
 
-class Remembered:
+class _Remembered:
     """Keeps a hash of values in a file, to check later whether they have changed.
 
     One such value is the replication password. Storing its hash is safe, because the password is long and random."""

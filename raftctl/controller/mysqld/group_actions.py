@@ -1,4 +1,6 @@
-"""Carries out the planner's actions on a MySQL group. Blocking; each action has a deadline."""
+"""Carry out the planner's actions on a MySQL group, and store which groups mysqld was in (`planner.group.record`).
+
+All of it blocks; each action has a deadline."""
 
 from __future__ import annotations
 
@@ -10,7 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.group import name_of_group
@@ -19,9 +20,8 @@ from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.server_certificates import AuthorityFiles
-from raftctl.durable_file import write_durably
 from raftctl.errors import MySQLError
-from raftctl.formats import from_stored, to_stored
+from raftctl.member_files.state_file import StateFile
 from raftctl.mysql import fencing
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.binlog.reader import BinlogError
@@ -61,9 +61,7 @@ FORCE_SECONDS: Final = 90.0  # measured: up to 69 s
 RUNNING_TRANSACTIONS_S: Final = 3  # a switchover ends transactions that take longer
 # MySQL continues the switchover after this timeout. The next action ends any client of this member that blocks it.
 PRIMARY_SECONDS: Final = RUNNING_TRANSACTIONS_S + 2.0
-
-
-FILE: Final = "group.json"
+FILE: Final = StateFile("group.json", GroupRecord)
 
 
 class GroupActions:
@@ -151,8 +149,8 @@ class GroupActions:
         if read_certificate(self._context.endpoint, known, timeout=CERTIFICATE_SECONDS) != known:
             # Fail early: the settings depend on the certificate, and MySQL would try to join with them for a minute.
             raise MySQLError("the other members do not know the new certificate of this mysqld yet")
-        if awaited := awaited_certificates(state):
-            raise MySQLError(f"the certificate of mysqld on {', '.join(awaited)} is not known yet")
+        if unknown := awaited_certificates(state):
+            raise MySQLError(f"the certificate of mysqld on {', '.join(unknown)} is not known yet")
         addresses = group_addresses(state)
         own = addresses.pop(me)
         seeds = sorted(addresses, key=lambda name: name != state.primary)  # another one might be in a second group
@@ -172,9 +170,6 @@ class GroupActions:
         return plugin.GroupAccount(user, self._context.password(user, me.uid))
 
 
-# Keep the record of `planner.group.record` in the controller's directory.
-
-
 def _was_rolled_back(directory: Path) -> bool:
     """Whether the last controller here was of release 1.0.0, which bootstraps and joins groups without a record.
 
@@ -190,12 +185,8 @@ class GroupRecordFile:
 
     def __init__(self, context: MysqldContext) -> None:
         self._context = context
-        self._path = context.directory / FILE
         self._lock = threading.Lock()
-        try:
-            stored = from_stored(self._path.read_bytes(), GroupRecord, name=str(self._path))
-        except (OSError, msgspec.DecodeError):  # the file is missing or damaged
-            stored = GroupRecord()
+        stored = FILE.load(context.directory) or GroupRecord()
         self._record = stored if stored.cluster_id == context.cluster_id else GroupRecord(context.cluster_id)
         if _was_rolled_back(context.directory):
             self.change(without_origins)
@@ -211,10 +202,7 @@ class GroupRecordFile:
         with self._lock:
             before, self._record = self._record, change(self._record)
             if self._record != before:
-                try:
-                    write_durably(self._path, to_stored(self._record))
-                except OSError as error:
-                    logger.warning("cannot write %s: %s", self._path, error.strerror)
+                FILE.try_save(self._context.directory, self._record)
             return self._record
 
     def may_hold_writes(self) -> bool:
@@ -234,8 +222,8 @@ class GroupRecordFile:
             partial(observed, state=state, me=me, group=seen.group, confirmed=confirmed, origin_now=now)
         )
         if not may_hold_writes:
-            record = msgspec.structs.replace(record, whole_in=None)
+            record = replace(record, whole_in=None)
         group = annotated(record, state, seen.group)
         record = self.change(partial(with_hold, state=state, group=group, read_only=seen.read_only))
-        seen = msgspec.structs.replace(seen, group=msgspec.structs.replace(group, was_held=record.held))
-        return msgspec.structs.replace(probe, observation=seen)
+        seen = replace(seen, group=replace(group, was_held=record.held))
+        return replace(probe, observation=seen)

@@ -1,5 +1,9 @@
 """Replace this mysqld's data by a CLONE, and watch its progress.
 
+CLONE deletes the server's data before it copies. If the copy is interrupted, only another CLONE can repair the server.
+After the copy, mysqld restarts and applies the donor's redo log. If this start is interrupted, the CLONE must also be
+repeated, although MySQL reports "Completed". So the controller tracks each CLONE in a file.
+
 This runs on the event loop. The statements run on the threads of ActionExecutor and FencingEscalation."""
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from raftctl.backoff import doubled
 from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
@@ -25,7 +30,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
-from raftctl.controller.watchers.kept_data import Keeper
+from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark
@@ -48,7 +53,6 @@ _MIB: Final = 20  # bytes >> 20 are MiB
 _NO_ROOM: Final = 3873  # ER_CLONE_DISK_SPACE
 FREE_SECONDS: Final = 2.0  # for each statement that ends what blocks a CLONE
 STALL_STEP_SECONDS: Final = 10  # the note counts a stall in such steps, because each new note is reported at once
-
 STALL_SECONDS: Final = 60.0  # limit for no progress in a stage that needs the donor: its host may be down
 STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data and syncing new data can take long
 BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this server
@@ -56,12 +60,6 @@ RETRY_SECONDS: Final = 5.0  # doubles after each failed attempt
 RETRY_SECONDS_MAX: Final = 300.0
 _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
 _WITH_DONOR: Final = frozenset({_CONNECT, "FILE COPY", "PAGE COPY", "REDO COPY"})
-
-
-# Decide whether a CLONE into this mysqld is complete, must be repeated, or hangs. CLONE deletes the server's data
-# before it copies. If the copy is interrupted, only another CLONE can repair the server. After the copy, mysqld
-# restarts and applies the donor's redo log. If this start is interrupted, the CLONE must also be repeated, although
-# MySQL reports "Completed". So the controller tracks each CLONE in a file.
 
 
 class Copy(enum.Enum):
@@ -135,7 +133,7 @@ class CloneWatch:
 
     def failed(self, now: float) -> None:
         """Delay the next attempt, longer each time."""
-        self.not_before = now + min(RETRY_SECONDS * 2 ** min(self._attempts - 1, 16), RETRY_SECONDS_MAX)
+        self.not_before = now + doubled(RETRY_SECONDS, self._attempts - 1, most=RETRY_SECONDS_MAX)
 
     def postponed(self) -> None:
         """Record that this attempt has only prepared the next one, which need not wait."""
@@ -201,7 +199,7 @@ class Rebuilder:
     `high_water` returns what mysqld has held (rule R16)."""
 
     context: MysqldContext
-    keeper: Keeper
+    keeper: KeptDataWatch
     high_water: Callable[[], Held]
     clone_watch: CloneWatch
     executor: ActionExecutor
@@ -349,7 +347,7 @@ class Rebuilder:
             why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
             self.context.history.add(Event.REBUILT, why, epoch=state.epoch)
         why = clone_watch.is_futile(state.primary if confirmed else "", clone, now)
-        if confirmed and clone_watch.running and self._is_awaited(state):
+        if confirmed and clone_watch.running and self._group_needs_report(state):
             why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
         if why:
             logger.warning("aborting the CLONE from %s: %s", clone_watch.donor, why)
@@ -381,7 +379,7 @@ class Rebuilder:
             self._blocked = str(error)
         self._freed_at = self.context.clock()
 
-    def _is_awaited(self, state: ClusterState) -> bool:
+    def _group_needs_report(self, state: ClusterState) -> bool:
         """Whether the MySQL group is down, and needs this member's GTIDs to start again."""
         is_lost = state.engine is Engine.GROUP and state.phase is Phase.FAILOVER
         return is_lost and self.context.me in needed_reporters(state)

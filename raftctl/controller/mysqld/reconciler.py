@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
@@ -18,7 +17,8 @@ from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Engine, Phase, ServerCertificate
+from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.controller.coordination.history import entry_for
 from raftctl.controller.fencing import FencingEscalation
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
@@ -27,26 +27,29 @@ from raftctl.controller.mysqld.observer import DeathWatch, Observer
 from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
-from raftctl.controller.vip.in_controller import VipKeeper
+from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchers import high_water
+from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
-from raftctl.controller.watchers.errant import ErrantWatch
-from raftctl.controller.watchers.errant_repair import HarmlessWatch
-from raftctl.controller.watchers.failsafe import FailsafeKeeper
+from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
+from raftctl.controller.watchers.failsafe import FailsafeWatch
 from raftctl.controller.watchers.fitness import FitnessWatch
-from raftctl.controller.watchers.kept_data import Keeper
+from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
-from raftctl.controller.watchers.rehearsals import Rehearsals
-from raftctl.controller.watchers.server_certificates import AuthorityFiles, CertificateWatch
+from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.server_certificates import CertificateWatch
+from raftctl.controller.watchers.unsynced import RelayLogWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog.saved import newest
 from raftctl.mysql.connection.errors import LockWaitTimeout
 from raftctl.mysql.group.plugin import prove_commit
-from raftctl.mysql.observe.files import ServerFiles, directories_of
+from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication.clone import CloneProgress
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import why_to_end
+from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
@@ -62,28 +65,35 @@ COMMIT_SECONDS: Final = 2.0
 LEAVE_SECONDS: Final = 3.0
 # After these, pause before the next probe.
 _REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.EndTransactions)
+# They add their facts in this order. So a failed rehearsal replaces a failed test write, and that a READ ONLY schema.
+WATCHERS: Final[tuple[type[Watcher], ...]] = (
+    FailsafeWatch,
+    VipWatch,
+    RelayLogWatch,
+    DiskWatch,
+    ErrantWatch,
+    ErrantRepairWatch,
+    CorruptionWatch,
+    CertificateWatch,
+    FitnessWatch,
+    ProgressWatch,
+    RehearsalWatch,
+    high_water.HighWaterWatch,
+    KeptDataWatch,
+    ScheduledEventsWatch,
+)
 
 
 class MysqldReconciler:
     """Keeps this host's mysqld in the state that the cluster decided. Runs on the event loop.
 
-    The constructor takes two callbacks. `show` publishes mysqld's certificate. `on_change` sends a report at once.
     Pass `returns=True` if `raftctl force-members` has excluded this host, and the host now joins again.
     The host's Raft log may then be empty, although the cluster is not new."""
 
-    def __init__(
-        self,
-        context: MysqldContext,
-        *,
-        lease: Lease,
-        show: Callable[[ServerCertificate], Awaitable[object]],
-        on_change: Callable[[], None],
-        returns: bool = False,
-    ) -> None:
+    def __init__(self, context: MysqldContext, *, lease: Lease, returns: bool = False) -> None:
         self._context = context
         self._log = log = context.log
-        self._lease = lease
-        self._on_change = on_change
+        self.lease = lease
         self.confirmed = False  # a majority confirmed that the applied state is current
         self.returns = returns
         self.pre_start_note = ""  # why the pre-start check makes mysqld wait
@@ -99,72 +109,46 @@ class MysqldReconciler:
         )
         self._holdings_lock = asyncio.Lock()
         self._death = DeathWatch(context.endpoint, died=self.poke)
-        self._disk = DiskWatch(clock=context.clock)
-        self._disk_waits = 0.0
-        self._last = ProbeResult(0, state=MySQLState.UNKNOWN)
-        self._memory = Memory(context.me, context.clock(), held=high_water.load(context.directory))
+        self.last_probe = ProbeResult(0, state=MySQLState.UNKNOWN)
+        self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
         self._running: do.Action | None = None
         self._opened_epoch: int | None = None  # until a probe has a result
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
 
-        self.failsafe = FailsafeKeeper(
-            context, lease, is_current=lambda: self.confirmed, is_writable=lambda: self.may_be_writable
-        )
-
-        self.vip: VipKeeper = VipKeeper(
-            context,
-            lease,
-            is_current=lambda: self.confirmed,
-            is_open=lambda: self.takes_clients,
-            mysql=lambda: self._memory.report.mysql,
-            failsafe_seconds=self.failsafe.left,
-            on_change=on_change,
-        )
+        self.watchers: dict[type[Watcher], Watcher] = {kind: kind(context, self) for kind in WATCHERS}
+        self.failsafe = self.watcher(FailsafeWatch)
+        self.keeper = self.watcher(KeptDataWatch)
+        self._unsynced = self.watcher(RelayLogWatch).unsynced
 
         self._acting = ThreadPoolExecutor(1, thread_name_prefix="actions")
-        authorities = AuthorityFiles(
-            partial(pre_start_protocol.remembered, context.directory), lambda: log.state.certificates
-        )
         self._clone_watch = CloneWatch(context.directory)
         kill = self._escalation.killer.kill
         self._executor = ActionExecutor(
-            context, authorities=authorities, spare=self._own_sessions, cloning=self._clone_watch.sending, kill=kill
-        )
-
-        self.certificate = CertificateWatch(context, authorities, show=show)
-        self.harmless: HarmlessWatch = HarmlessWatch(
             context,
-            report=lambda: self._memory.report,
-            on_change=self.poke,
-            on_write=lambda: self.errant.poke(),  # noqa: PLW0108 (it is made next)
+            authorities=self.watcher(CertificateWatch).authorities,
+            unsynced=self._unsynced,
+            spare=self._own_sessions,
+            cloning=self._clone_watch.sending,
+            kill=kill,
         )
-        self.errant: ErrantWatch = ErrantWatch(
-            context=context, report=lambda: self._memory.report, on_change=self.poke, harmless=self.harmless.among
-        )
-        self.corruption = CorruptionWatch(context, session=lambda: self._last.session, on_change=self.poke)
-        self.fitness = FitnessWatch(context, on_change=self.poke)
-        self.progress = ProgressWatch(
-            context, seen=lambda: self.observation, files=lambda: self._observer.files, on_change=self.poke
-        )
-        self.rehearsals = Rehearsals(
-            context, report=lambda: self._memory.report, test_write=self.progress.test_write, on_change=self.poke
-        )
-        self.keeper = Keeper(context)
         self._rebuilder = Rebuilder(
             context=context,
             keeper=self.keeper,
-            high_water=lambda: self._memory.high_water.held,
+            high_water=lambda: self.memory.high_water.held,
             clone_watch=self._clone_watch,
             executor=self._executor,
             acting=self._acting,
             killing=self._escalation.executor,
             kill=kill,
-            verdict=self.corruption.verdict,
+            verdict=self.watcher(CorruptionWatch).verdict,
             ended=self._rebuild_ended,
         )
         log.listen(self._state_changed)
+
+    def watcher(self, kind: type[W]) -> W:
+        return cast(W, self.watchers[kind])
 
     # --- reports ---------------------------------------------------------------------------------------
 
@@ -172,20 +156,24 @@ class MysqldReconciler:
         """Return the latest report about this host's mysqld. The report gets the number `seq`."""
         epoch = self._log.state.epoch
         is_primary = self._log.state.primary == self._context.me
-        lease = self._lease.remaining(epoch, self._context.clock()) if is_primary else None
+        lease = self.lease.remaining(epoch, self._context.clock()) if is_primary else None
         unanswered = self._observer.unanswered_seconds
-        report = msgspec.structs.replace(self._memory.report, vip=self.vip.report)
+        report = msgspec.structs.replace(self.memory.report, vip=self.watcher(VipWatch).report)
         return msgspec.structs.replace(report, seq=seq, lease_seconds=lease, unanswered_seconds=unanswered)
 
     @property
     def observation(self) -> MySQLObservation | None:
         """The result of the last probe. None if mysqld did not answer."""
-        return self._last.observation
+        return self.last_probe.observation
+
+    @property
+    def files(self) -> ServerFiles | None:
+        return self._observer.files
 
     @property
     def still_seconds(self) -> float:
         """How long nothing has moved on mysqld. A copy of its data directory counts as movement."""
-        return 0.0 if self.keeper.note else round(self._context.clock() - self._memory.moved_at, 1)
+        return 0.0 if self.keeper.note else round(self._context.clock() - self.memory.moved_at, 1)
 
     @property
     def may_be_writable(self) -> bool:
@@ -193,7 +181,7 @@ class MysqldReconciler:
 
         Exception: return False for a mysqld that started read-only and has never answered. The cause may be that
         raftctl's MySQL account is broken. raftctl must not kill that mysqld, or nobody could repair the account."""
-        mysql = self._memory.report.mysql
+        mysql = self.memory.report.mysql
         seen = mysql.observation if mysql is not None else None
         return not self.started_read_only and (seen is None or seen.accepts_writes)
 
@@ -202,7 +190,7 @@ class MysqldReconciler:
         """Whether mysqld serves as primary, with a lease or the failsafe if needed (`GET /primary`).
 
         A single late answer from mysqld does not make this False, because HAProxy would disconnect all clients."""
-        mysql, rules = self._memory.report.mysql, self._rules
+        mysql, rules = self.memory.report.mysql, self._rules
         if self.failsafe.left() and mysql and mysql.state in UP_STATES and mysql.observation:
             return mysql.observation.writable  # the state may be unknown: no majority has answered since the start
         seen = mysql.observation if mysql and mysql.state is MySQLState.PRIMARY else None
@@ -219,7 +207,7 @@ class MysqldReconciler:
     @property
     def password_in_use(self) -> bool:
         """Whether replication, if there is any, uses the current password."""
-        channel = self._last.observation.channel if self._last.observation is not None else None
+        channel = self.observation.channel if self.observation is not None else None
         source = self._log.state.source_of(self._context.me)
         if channel is None and self._log.state.engine is not Engine.GROUP:
             return source == self._context.me
@@ -253,7 +241,7 @@ class MysqldReconciler:
         place = self._context.members().get(member)
         if seen.group and place and seen.group.lists(place.mysql):
             raise MySQLError(f"{member} cannot join yet: the group has not expelled its previous mysqld process")
-        if member in (self._memory.proofs.locked or ()):
+        if member in (self.memory.proofs.locked or ()):
             raise MySQLError(f"the replication account of {member} is still locked")
 
     # --- the loop --------------------------------------------------------------------------------------
@@ -269,26 +257,20 @@ class MysqldReconciler:
             acted = False
             if plan.actions and not self._rebuilder.running and not self._fencer.is_busy:
                 acted = await self._act(plan, state)
-            if not self._death.is_ready and self._last.observation is not None:
+            if not self._death.is_ready and self.observation is not None:
                 await self._death.connect(self._probing)
                 await self._fencer.prepare()
             if not acted:
-                await wait_for(self._wake, self._memory.rest_seconds(self._log.state, self._context.clock()))
-
-    async def keep_relay_log_synced(self) -> None:
-        await self._executor.unsynced.keep_synced(lambda: self._last.observation)
-
-    async def keep_held_saved(self) -> None:
-        await high_water.keep_saved(self._context.directory, lambda: self._memory.high_water.held)
+                await wait_for(self._wake, self.memory.rest_seconds(self._log.state, self._context.clock()))
 
     async def leave(self) -> None:
         """Before the controller stops: if mysqld has stopped, sync its relay log. The host may shut down next."""
-        if not self._executor.unsynced.is_marked:
+        if not self._unsynced.is_marked:
             return
         try:
             async with asyncio.timeout(LEAVE_SECONDS):
                 if (await self._probe())[0].state is MySQLState.DOWN:
-                    sync = partial(self._executor.unsynced.mysqld_stopped, timeout=LEAVE_SECONDS)
+                    sync = partial(self._unsynced.mysqld_stopped, timeout=LEAVE_SECONDS)
                     await asyncio.get_running_loop().run_in_executor(self._acting, sync)
         except (MySQLError, OSError) as error:
             logger.warning("after a reboot, this member must catch up before it counts: %s", str(error) or "timeout")
@@ -318,66 +300,48 @@ class MysqldReconciler:
     def _add_facts(
         self, known: Circumstances, probe: ProbeResult, copy: Copy, clone: CloneProgress | None
     ) -> Circumstances:
-        if self._observer.files is not None:
-            executed = probe.observation.gtid_executed if probe.observation else None
-            self._disk_waits = self._disk.check(directories_of(self._observer.files), executed=executed)
-        fitness = self.fitness.observed(probe, self._log.state, confirmed=known.confirmed)
-        failure = self.progress.failure or self.fitness.failure
-        no_writes = {self._context.me: failure} if failure else {}
+        for watcher in self.watchers.values():
+            known = watcher.add_facts(known, probe)
         return msgspec.structs.replace(
             known,
             lease_valid=self._lease_valid(),
-            was_primary=self.failsafe.has_inherited,
             incomplete=copy is Copy.INCOMPLETE,
             unverified=copy is Copy.UNVERIFIED,
-            errant=self.errant.known,
             reports=self._context.reports(),
-            findings=self.harmless.findings(probe.observation),
-            fitness=msgspec.structs.replace(fitness, violations=fitness.violations + self.progress.notices),
-            rebuildable=self.fitness.is_rebuildable,
-            unsynced=self._executor.unsynced.is_marked,
-            forgot=self._executor.unsynced.forgot,
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
-            disk_waits_seconds=self._disk_waits,
             unanswered_seconds=self._observer.unanswered_seconds,
             started_read_only=self.started_read_only,
-            disk_full=str(self._disk.full or ""),
-            damage=self.corruption.of(probe.observation.server_uuid) if probe.observation else "",
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
-            stall=self.progress.judge.stall,
-            commit_is_slow=self.progress.judge.commit_is_slow,
-            failed_paths=no_writes | self.rehearsals.failed,
         )
 
     def _may_be_open(self) -> bool:
         return self._lease_valid() or not self._rules.needs_lease
 
     def _lease_valid(self) -> bool:
-        return self._lease.remaining(self._log.state.epoch, self._context.clock()) > 0
+        return self.lease.remaining(self._log.state.epoch, self._context.clock()) > 0
 
     def _decide(self, probe: ProbeResult, state: ClusterState, known: Circumstances) -> LocalPlan:
         """Decide what to do after a probe of mysqld. The caller must get `state` before the probe."""
-        if probe.session != self._last.session and self._observer.files is not None:
+        if probe.session != self.last_probe.session and self._observer.files is not None:
             self._remember_files(self._observer.files)
-        has_ended = probe.state is MySQLState.DOWN and self._last.state is not MySQLState.DOWN
+        has_ended = probe.state is MySQLState.DOWN and self.last_probe.state is not MySQLState.DOWN
         if probe.observation is not None or has_ended:
             self.started_read_only = False
         if probe.observation is not None or probe.state is not None:  # a late answer says nothing
             self._opened_epoch = None
-        self._last, before = probe, self._memory.report
-        plan = self._memory.observed(state, probe, known, self._context.clock())
-        report = self._memory.report
-        if self._memory.went_backwards:
-            logger.warning("%s", self._memory.went_backwards)
-            self._context.history.add(Event.WENT_BACKWARDS, self._memory.went_backwards)
-        self.keeper.observed(probe.observation, probe.session)
-        self.harmless.poke()
-        self.vip.observed()
+        self.last_probe, before = probe, self.memory.report
+        plan = self.memory.observed(state, probe, known, self._context.clock())
+        report = self.memory.report
+        if self.memory.went_backwards:
+            logger.warning("%s", self.memory.went_backwards)
+            self._context.history.add(Event.WENT_BACKWARDS, self.memory.went_backwards)
+        for watcher in self.watchers.values():
+            watcher.decided()
         deaf_seconds = state.settings.deaf_seconds
         if news(report, deaf_seconds) != news(before, deaf_seconds) or (not state.primary and report != before):
-            self._on_change()
+            self._context.report_now()
         return plan
 
     def _remember_files(self, files: ServerFiles) -> None:
@@ -392,10 +356,10 @@ class MysqldReconciler:
         """Run the actions until one fails or is outdated. Return whether to probe again at once."""
         done = False
         for action in plan.actions:
-            if not self._memory.is_due(action, state, self._context.clock()):
+            if not self.memory.is_due(action, state, self._context.clock()):
                 return False
             if isinstance(action, do.Fence):
-                self._memory.begins(action, self._context.clock())
+                self.memory.begins(action, self._context.clock())
                 self._fencer.fence(action.why)
                 return True
             if isinstance(action, do.OPENING) and not self._still_justified(action, state):
@@ -415,7 +379,7 @@ class MysqldReconciler:
         return self._may_be_open() if isinstance(action, do.EnableWrites) else True
 
     async def _do(self, action: do.Action, state: ClusterState) -> bool:
-        memory, clock, loop = self._memory, self._context.clock, asyncio.get_running_loop()
+        memory, clock, loop = self.memory, self._context.clock, asyncio.get_running_loop()
         memory.begins(action, clock())
         self._running = action
         try:
@@ -438,28 +402,28 @@ class MysqldReconciler:
         memory.done(action, state.epoch, clock(), answer)
         if isinstance(action, do.EnableWrites):
             self._opened_epoch = state.epoch
-            self.vip.opened()
-            self._on_change()
+            self.watcher(VipWatch).poke()  # take the address now
+            self._context.report_now()
         logger.info("done: %s", action)
-        if entry := _history_entry(action, answer):
+        if entry := entry_for(action, answer):
             event, why = entry
             if event.severity is not Severity.INFO:
                 logger.warning("%s: %s", event, why)
             self._context.history.add(event, why, epoch=state.epoch)
         takes_over = isinstance(action, do.EnableWrites) and state.phase is Phase.PROMOTING and state.previous_primary
-        if takes_over and self._last.observation:
-            in_background(record_first_write(self._context, self._last.observation, state.epoch))
+        if takes_over and self.observation:
+            in_background(record_first_write(self._context, self.observation, state.epoch))
         return not (isinstance(action, do.WaitApplied) and answer)  # later actions need all transactions applied
 
     def _fencing_ended(self, why: str, error: str | None) -> None:
         if error is None:
-            self._memory.done(do.Fence(why), self._log.state.epoch, self._context.clock())
+            self.memory.done(do.Fence(why), self._log.state.epoch, self._context.clock())
         else:
-            self._memory.failed(do.Fence(why), error)
+            self.memory.failed(do.Fence(why), error)
         self.poke()
 
     def _rebuild_ended(self, failure: str) -> None:
-        self._memory.rebuilt(failure)
+        self.memory.rebuilt(failure)
         self.poke()
 
     def _own_sessions(self) -> list[int]:
@@ -471,7 +435,7 @@ class MysqldReconciler:
         """Use the new passwords for replication and for the accounts on this mysqld."""
 
         def forget(_: object) -> None:
-            self._memory.accounts_changed()
+            self.memory.accounts_changed()
             self.poke()
 
         # A running action may still use the old passwords, so wait for it.
@@ -482,7 +446,7 @@ class MysqldReconciler:
 
     async def fence_now(self, why: str) -> None:
         """Fence mysqld, unless it is known to be read-only or down. Retry after a failure."""
-        while self.may_be_writable and self._last.state is not MySQLState.DOWN:
+        while self.may_be_writable and self.last_probe.state is not MySQLState.DOWN:
             if await self._fencer.fence(why):
                 return
 
@@ -493,15 +457,15 @@ class MysqldReconciler:
         while True:
             state, now = self._log.state, self._context.clock()
             # Bootstrap makes a primary read-only just before the cluster begins: only a later probe tells its state.
-            is_before_cluster = not self._memory.report.epoch and not self.returns
+            is_before_cluster = not self.memory.report.epoch and not self.returns
             needs_no_lease = not self._rules.needs_lease or is_before_cluster
             # An unresponsive mysqld is not exempt: it may still serve clients.
-            if self._last.state is MySQLState.DOWN or not self.may_be_writable or needs_no_lease:
+            if self.last_probe.state is MySQLState.DOWN or not self.may_be_writable or needs_no_lease:
                 await rest(STEADY_SECONDS)  # nothing to fence until a probe finds mysqld writable
                 continue
-            if self._lease.is_over(now, ttl=state.settings.lease_ttl) and not self.failsafe.left():
+            if self.lease.is_over(now, ttl=state.settings.lease_ttl) and not self.failsafe.left():
                 self._fencer.fence("the permission to accept writes (lease) has expired")
-            await rest(self._lease.next_check(now))
+            await rest(self.lease.next_check(now))
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         """React to a new primary or a failover without waiting for the next probe.
@@ -509,10 +473,10 @@ class MysqldReconciler:
         A new primary reports to the leader at once, to get permission to accept writes.
         In a semi-sync failover, the old primary fences its mysqld."""
         if after.primary == self._context.me != before.primary:
-            self._on_change()
+            self._context.report_now()
         if after.phase is not Phase.FAILOVER or after.epoch == before.epoch:
             return
-        seen = self._last.observation
+        seen = self.observation
         if not self._rules.needs_lease:  # Group Replication: the MySQL group decides who is the primary
             if why := why_to_end(self._running, after):
                 logger.warning("killing mysqld: %s", why)
@@ -520,41 +484,3 @@ class MysqldReconciler:
                 in_background(self._rebuilder.end_mysqld())
         elif after.previous_primary == self._context.me and self.confirmed and seen and seen.accepts_writes:
             self._fencer.fence(f"epoch {after.epoch} begins")
-
-
-def _history_entry(action: do.Action, answer: Answer) -> tuple[Event, str] | None:
-    """Return the kind and text of an action's history entry. None if it needs none."""
-    names = ", ".join(answer) if isinstance(answer, tuple) else ""
-    match action:
-        case do.PointTo(source):
-            return Event.REJOINED, f"follows {source}; no rebuild"
-        case do.ClearDelay(seconds):
-            return Event.DELAY_REMOVED, f"SOURCE_DELAY was {seconds} s: only a member with the role async keeps a delay"
-        case do.DiscardRelayLog():
-            return Event.RELAY_LOG_DISCARDED, "it receives what it lacks from the primary"
-        case do.CaughtUp():
-            return Event.CAUGHT_UP, "it had lost power or data, and has all acknowledged writes again"
-        case do.EnableWrites():
-            return Event.OPENED, ""
-        case do.KeepSettings():
-            return Event.SETTINGS_RESTORED, f"{'; '.join(action.found)}: acknowledged writes depend on these settings"
-        case do.RaiseAcks(acks):
-            return Event.OUTSIDER_COUNTED, f"an outsider uses semi-sync, so commits wait for {acks} acknowledgements"
-        case do.DisconnectReaders():
-            return Event.OUTSIDER_DISCONNECTED, "commits waited for an outsider that did not acknowledge them"
-        case do.CheckAccounts() | do.RepairAccounts() if names:
-            return Event.ACCOUNTS_MISSING, f"{names}: created again"
-        case do.RepairAccounts(members, own):
-            whose = ", ".join([*(["the controller"] if own else []), *members])
-            return Event.ACCOUNTS_REPAIRED, f"mysqld had refused the account of {whose} in a rehearsal"
-        case do.HoldWrites():
-            return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
-        case do.UnlockAccounts() if names:
-            return Event.SESSIONS_ENDED, f"sessions of users {names} kept this server from accepting a group member"
-        case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() | do.EndTransactions() if names:
-            return Event.SESSIONS_ENDED, f"sessions of users {names} blocked a change of primary or of the sync set"
-        case do.FreeGTIDs() if names:
-            return Event.SESSIONS_ENDED, f"idle sessions of users {names} had set gtid_next, which blocked replication"
-        case do.EndQueries() if names:
-            return Event.QUERIES_ENDED, f"queries by users {names} blocked a change of primary or of the sync set"
-    return None

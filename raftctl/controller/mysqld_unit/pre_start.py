@@ -43,11 +43,13 @@ from raftctl.mysql.binlog.reader import BinlogError, Unreadable, open_binlog
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication import clone_leftovers
 from raftctl.planner.plans import Start, Wait
+from raftctl.waiting import Deadline
 
 POLL_SECONDS: Final = 0.05
 _UUID_BYTES: Final = 4096  # maximum size of auto.cnf
 ANSWER_SECONDS: Final = 10.0  # the controller asks a majority and the primary before it answers
 NOTICE_SECONDS: Final = 1.0  # a start that needs no answer does not wait longer for the controller
+_UNANSWERED: Final = (OSError, EOFError, msgspec.DecodeError)
 
 _Ask = Callable[[Question], PreStartAnswer]
 
@@ -58,7 +60,7 @@ class PreStartCheck:
     def __init__(self, directory: Path, *, seconds: float) -> None:
         self._directory = directory
         self._seconds = seconds
-        self._deadline = time.monotonic() + seconds
+        self._deadline = Deadline(seconds)
         self._open = False
         self._printed = ""
 
@@ -74,8 +76,7 @@ class PreStartCheck:
         try:
             self._check(files)
         except OSError as error:
-            unanswered = contextlib.suppress(OSError, EOFError, msgspec.DecodeError)
-            with unanswered, _controller(self._directory) as ask:
+            with contextlib.suppress(*_UNANSWERED), _controller(self._directory) as ask:
                 ask(AddHistory(Event.START_CHECK_FAILED, str(error)))
             raise
 
@@ -99,13 +100,12 @@ class PreStartCheck:
             else:
                 self._ask(files)
                 return
-            unanswered = contextlib.suppress(OSError, EOFError, msgspec.DecodeError)
-            with unanswered, _controller(self._directory, NOTICE_SECONDS) as ask:
+            with contextlib.suppress(*_UNANSWERED), _controller(self._directory, NOTICE_SECONDS) as ask:
                 ask(Starts(read_only=_starts_read_only(files)))
 
     def _keep(self, files: ServerFiles) -> bool:
         """Copy the data directory if the controller has asked for that (rule R15). Return whether it has."""
-        request = kept_files.load(self._directory / kept_files.REQUEST, kept_files.Request)
+        request = kept_files.REQUEST.load(self._directory)
         if request is None or request.error:
             return False
         self._print(f"waits: its data directory is copied to {request.copy.path}")
@@ -133,7 +133,7 @@ class PreStartCheck:
             try:
                 with _controller(self._directory) as ask:
                     self._converse(ask, files)
-            except (OSError, EOFError, msgspec.DecodeError) as error:
+            except _UNANSWERED as error:
                 self._print(f"waits: the controller does not answer ({error})")
                 time.sleep(POLL_SECONDS)
 
@@ -143,7 +143,7 @@ class PreStartCheck:
             if not self._open and override.exists():
                 override.unlink()
                 self._start(f"{override} exists")
-        if not self._open and time.monotonic() >= self._deadline:
+        if not self._open and self._deadline.has_passed:
             self._start(f"the check reached its time limit of {self._seconds:g} s")
         return self._open
 
@@ -220,7 +220,7 @@ def _is_damaged(directory: Path, files: ServerFiles) -> bool:
 
     raftctl records the damage under the server's UUID, and would forget it if the UUID changed.
     So do not call `unacknowledged.apply` for a damaged server: that function changes the UUID."""
-    damage = protocol.known_damage(directory)
+    damage = protocol.DAMAGE.load(directory)
     try:
         uuid_file = untrusted_files.read(Path(files.datadir) / "auto.cnf", owner=files.owner, limit=_UUID_BYTES)
     except OSError:

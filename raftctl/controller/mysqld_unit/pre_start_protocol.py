@@ -9,9 +9,8 @@ from pathlib import Path
 
 import msgspec
 
-from raftctl.cluster.codec import from_json
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.formats import to_stored
+from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.plans import Start, Wait
@@ -19,7 +18,6 @@ from raftctl.planner.plans import Start, Wait
 SOCKET = "pre-start.sock"
 OPEN = "skip-pre-start"  # a person creates this file to skip the wait once
 NEW_UUID = "new-server-uuid"  # if this file exists, the next check only gives the server a new UUID
-DAMAGE = "corruption.json"
 SAVED = "saved-transactions"  # where removed transactions are saved
 LINE_BYTES_MAX = 16 << 20  # GTID sets of very old clusters are long
 
@@ -72,27 +70,17 @@ class Damage(msgspec.Struct, frozen=True):
     text: str
 
 
-def known_damage(directory: Path) -> Damage | None:
-    """Return the damage that `CorruptionWatch` has recorded, None if there is none."""
-    try:
-        return from_json((directory / DAMAGE).read_bytes(), Damage)
-    except (OSError, ValueError, msgspec.DecodeError):
-        return None
+DAMAGE = StateFile("corruption.json", Damage, names_format=False)  # `CorruptionWatch` writes it
 
 
 def remember(directory: Path, files: ServerFiles) -> None:
     """Save where mysqld's files are, for the next pre-start check. Raises OSError."""
-    draft = directory / f".{FILES}.tmp"
-    draft.write_bytes(to_stored(files))
-    draft.replace(directory / FILES)
+    StateFile(FILES, ServerFiles).save(directory, files, sync=False)
 
 
 def remembered(directory: Path) -> ServerFiles | None:
-    """Return the saved paths of mysqld's files, or None if they are missing or damaged."""
-    try:
-        return from_json((directory / FILES).read_bytes(), ServerFiles)
-    except (FileNotFoundError, msgspec.DecodeError):
-        return None
+    """Return the saved paths of mysqld's files, or None if they are missing or damaged. Any format will do."""
+    return StateFile(FILES, ServerFiles, must_be_readable=True, names_format=False).load(directory)
 
 
 Question = Starts | MayStart | MayCut | AddHistory

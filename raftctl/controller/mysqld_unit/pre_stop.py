@@ -10,8 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import signal
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -27,18 +26,17 @@ from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local_services import local_services
-from raftctl.hosts.services import Unit, pause
+from raftctl.hosts.services import Unit
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.group import plugin
-from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.probe import observe
+from raftctl.waiting import Deadline, wait_until
 
 CALL_SECONDS: Final = 2.0
-POLL_SECONDS: Final = 0.1
 CLEAN_STOP_SECONDS: Final = 60.0  # then mysqld is killed, which is safe; a large buffer pool may need longer
 KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
@@ -54,7 +52,7 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
     if not config_path.exists():
         yield "this host is not a member of a cluster: nothing to do"
         return
-    deadline = time.monotonic() + timeout
+    deadline = Deadline(timeout)
     config = load(config_path)
     if config.mysql is None:
         yield f"{config.node} is a witness: nothing to do"
@@ -93,7 +91,7 @@ class _PlannedStop:
         )
         self._api = ApiClient(tls.client_context(config.api.ca, config.api.cert, config.api.key))
 
-    def switch_over(self, deadline: float) -> str:
+    def switch_over(self, deadline: Deadline) -> str:
         """Make another member primary and wait for it. Raises RaftctlError if that fails."""
         me, member = self._config.node, self._config.member
         facts = self._facts()
@@ -101,13 +99,13 @@ class _PlannedStop:
         if facts.state.primary and facts.state.primary != me:
             return f"{facts.state.primary} is the primary: nothing to do"
         self._is_primary = facts.state.primary == me
-        left = max(CALL_SECONDS, deadline - time.monotonic())
-        self._api.post({me: member}, "/v1/pre-stop", {}, left)
-        _wait(lambda: self._facts().state.primary not in ("", me), deadline, "no member took over in time")
+        self._api.post({me: member}, "/v1/pre-stop", {}, max(CALL_SECONDS, deadline.left))
+        if not wait_until(lambda: self._facts().state.primary not in ("", me), timeout=deadline.left):
+            raise HostError("no member took over in time")
         self._is_primary = False
-        _wait(self._is_closed, deadline, "mysqld did not become a replica in time")
-        with contextlib.suppress(HostError):
-            _wait(self._replicates, min(deadline, time.monotonic() + REPLICATE_SECONDS), "its applier does not run")
+        if not wait_until(self._is_closed, timeout=deadline.left):
+            raise HostError("mysqld did not become a replica in time")
+        wait_until(self._replicates, timeout=min(deadline.left, REPLICATE_SECONDS))
         return f"{self._facts().state.primary} is the primary now"
 
     def _facts(self) -> MemberFacts:
@@ -147,7 +145,7 @@ class _PlannedStop:
         with contextlib.suppress(RaftctlError):
             self._state = self._facts().state  # a switchover may have changed it
         password = load_secrets(self._config.secrets_file).password(FENCER_USER)
-        return stop_writes(self._state, self._config.node, self._endpoint, password)
+        return _stop_writes(self._state, self._config.node, self._endpoint, password)
 
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.
@@ -196,24 +194,12 @@ class _PlannedStop:
             self._killer.kill()
             return "mysqld was killed, because it accepted writes again"
         self._services.kill(Unit.MYSQLD, signal.SIGTERM, timeout=CALL_SECONDS)
-        deadline = time.monotonic() + CLEAN_STOP_SECONDS
-        try:
-            _wait(
-                lambda: self._services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS) != pid, deadline, "mysqld still runs"
-            )
-        except HostError:
-            self._killer.kill()
-            return "mysqld did not stop in time and was killed"
-        return "mysqld stopped"
-
-
-def _wait(condition: Callable[[], bool], deadline: float, complaint: str) -> None:
-    while not condition():
-        pause(deadline, complaint, seconds=POLL_SECONDS)
-
-
-# Before a planned stop leaves a MySQL group with too few members, stop the group's writes (`strict`). The primary's
-# controller does that too, but only after the member has left. It also allows writes again.
+        with contextlib.suppress(HostError):
+            for _ in Deadline(CLEAN_STOP_SECONDS).tries():
+                if self._services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS) != pid:
+                    return "mysqld stopped"
+        self._killer.kill()
+        return "mysqld did not stop in time and was killed"
 
 
 def primaries_to_close(state: ClusterState, me: str, group: GroupView) -> list[str]:
@@ -225,12 +211,14 @@ def primaries_to_close(state: ClusterState, me: str, group: GroupView) -> list[s
     return [name for name in state.data_members if name != me and state.members[name].mysql in primaries]
 
 
-def stop_writes(state: ClusterState, me: str, own: Endpoint, fencer_password: Password) -> str:
-    """Make the primary read-only if it needs this member. Return what was done, "" if nothing."""
+def _stop_writes(state: ClusterState, me: str, own: Endpoint, fencer_password: Password) -> str:
+    """Make the primary read-only if it needs this member (`strict`). Return what was done, "" if nothing.
+
+    The primary's controller does that too, but only after the member has left. It also allows writes again."""
     closed = []
     try:
         with connect(own, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-            group = read_view(conn)
+            group = plugin.read_view(conn)
     except MySQLError:
         return ""  # a mysqld that does not answer cannot leave its group either
     for name in primaries_to_close(state, me, group):

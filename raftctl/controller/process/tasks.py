@@ -1,4 +1,4 @@
-"""Helpers for asyncio: start a task, wait for an event, repeat after an OSError."""
+"""The daemon's tasks: start them, pace them, repeat them after an error, and tell systemd that they run."""
 
 from __future__ import annotations
 
@@ -70,6 +70,16 @@ async def rest(seconds: float) -> None:
     await asyncio.sleep(_together(seconds))
 
 
+async def until(condition: Callable[[], object], *, timeout: float, every: float) -> bool:
+    """Return whether `condition()` becomes true within `timeout` seconds."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            while not condition():  # noqa: ASYNC110 (no event to wait for)
+                await asyncio.sleep(every)
+            return True
+    return False
+
+
 def set_rounds(cluster_id: str) -> None:
     """Shift this cluster's timers, so that clusters on one host wake up at different times."""
     global _first_round  # noqa: PLW0603 (a process serves one cluster)
@@ -109,12 +119,48 @@ async def retried(what: str, run: Callable[[], Coroutine[Any, Any, None]]) -> No
         await asyncio.sleep(RETRY_SECONDS)
 
 
-# Send sd_notify messages to systemd. Do nothing if NOTIFY_SOCKET is unset. Manual:
-# https://www.freedesktop.org/software/systemd/man/latest/sd_notify.html
+class Periodic:
+    """Runs `check` after each pause, and at once when it is poked."""
+
+    what: str  # names it in the log: "watching ..."
+    pause_seconds: float | None = None  # None: until it is poked. `check` may change it
+    gap_seconds = 0.0  # before each further pause; a poke does not shorten it
+    checks_at_start = False
+    expected: tuple[type[Exception], ...] = ()  # these errors of `check` are only logged. For others, see `retried`
+    log_level = logging.WARNING
+
+    def __init__(self) -> None:
+        self._due = asyncio.Event()
+
+    async def check(self) -> None:
+        """Look once. This runs on the event loop."""
+
+    def poke(self) -> None:
+        self._due.set()
+
+    async def run(self) -> None:
+        failure = ""
+        if self.checks_at_start:
+            self.poke()
+        while True:
+            await wait_for(self._due, self.pause_seconds)
+            self._due.clear()
+            try:
+                await self.check()
+                failure = ""
+            except self.expected as error:
+                failure = self._log_if_new(error, failure)
+            if self.gap_seconds:
+                await asyncio.sleep(self.gap_seconds)
+
+    def _log_if_new(self, error: Exception, last: str) -> str:
+        if str(error) != last:
+            logger.log(self.log_level, "%s failed and will be retried: %s", self.what, error)
+        return str(error)
 
 
 def notify(state: str) -> None:
-    """Send `state`, such as READY=1. Ignore errors: systemd has its own deadline."""
+    """Send `state`, such as READY=1, to systemd (sd_notify(3)). Ignore errors: systemd has its own deadline."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:
         return

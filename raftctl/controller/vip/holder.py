@@ -21,6 +21,7 @@ from raftctl.hosts.vip_survey import INTERFACE, obstacles
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.serving import end_sessions_from
+from raftctl.waiting import Deadline
 
 logger = logging.getLogger(__name__)
 
@@ -29,7 +30,7 @@ CALL_SECONDS: Final = 0.5
 _LINGER_TEND_SECONDS: Final = 0.02
 _PROBE_SECONDS: Final = 0.1
 _CLOSE_SECONDS: Final = 5.0  # the longest wait for a dead mysqld's sockets, if the kernel cannot reset them
-_TENTATIVE_LOOKS, _TENTATIVE_SECONDS = 50, 0.001
+_TENTATIVE_SECONDS: Final = 0.1
 _SETTLE_SECONDS: Final = 0.3
 
 
@@ -199,10 +200,9 @@ def _place(vip: Vip, link: addresses.Link, assigned: Sequence[Assigned], seconds
         address, with_route = rules.as_assigned(vip, link.ifindex, assigned)
         addresses.put(Assigned(link.ifindex, address, seconds), with_route=with_route)
         # Even without duplicate address detection, the kernel needs a moment until it accepts packets for it.
-        for _ in range(_TENTATIVE_LOOKS if vip.ip.version == 6 else 0):
+        for _ in Deadline(_TENTATIVE_SECONDS).tries(every=0.001) if vip.ip.version == 6 else ():
             if not any(one.is_tentative for one in _own(vip, addresses.assigned(vip.ip))):
                 break
-            time.sleep(_TENTATIVE_SECONDS)
     for one in own:
         if one.ifindex != link.ifindex:
             addresses.remove(one)

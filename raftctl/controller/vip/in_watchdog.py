@@ -48,7 +48,7 @@ class Times(Protocol):
         """Return when the controller last spoke."""
 
 
-class StandIn:
+class WatchdogVip:
     def __init__(self, endpoint: Endpoint, files: VipFiles) -> None:
         self._endpoint = dataclasses.replace(endpoint, program=WATCHER)
         self._files = files

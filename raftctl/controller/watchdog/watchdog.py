@@ -31,7 +31,7 @@ from raftctl.controller.fencing import Fenced, FencingEscalation, belongs_in_his
 from raftctl.controller.process import clock
 from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.vip.files import VipFiles
-from raftctl.controller.vip.in_watchdog import StandIn
+from raftctl.controller.vip.in_watchdog import WatchdogVip
 from raftctl.controller.watchdog.protocol import (
     DATAGRAM_BYTES_MAX,
     Renewal,
@@ -61,11 +61,9 @@ FILE_RETRY_SECONDS: Final = 5.0
 ANSWER_SECONDS: Final = 0.9  # minimum time between two answers: not every renewal needs one
 PREPARE_SECONDS: Final = 1.0  # between two checks of the escalation's connection
 CALL_SECONDS: Final = 2.0
+WATCH_SECONDS: Final = 1.0  # between two looks at `secrets.json`
 USUAL_LEASE_SECONDS: Final = 4.0
 _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4  # <bits/mman-linux.h>
-
-
-WATCH_SECONDS: Final = 1.0
 
 
 class WatchdogPassword:
@@ -229,7 +227,7 @@ class Watchdog:
         self._was_failsafe = False
         self._socket = _bind(self.files.watchdog_socket)
 
-    def run(self, vip: StandIn) -> None:
+    def run(self, vip: WatchdogVip) -> None:
         """Watch mysqld and its controller. Never returns."""
         vip.start(self._watch)
         known = f"a lease lasts {self._watch.ttl:g} s" if self._watch.ttl else "there is no cluster yet"
@@ -422,7 +420,7 @@ def main(settings: WatchdogSettings) -> None:
     failsafe = Failsafe(endpoint, files.failsafe)
     Watchdog(
         node=settings.node, files=files, escalation=escalation, failsafe=failsafe, services=services, password=password
-    ).run(StandIn(endpoint, VipFiles(settings.directory)))
+    ).run(WatchdogVip(endpoint, VipFiles(settings.directory)))
 
 
 if __name__ == "__main__":

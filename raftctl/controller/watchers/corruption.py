@@ -5,46 +5,39 @@ mysqld and the controller. It forgets the damage only when the server gets new d
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.events import Event
-from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.mysqld_unit.pre_start_protocol import DAMAGE, Damage, known_damage
-from raftctl.durable_file import write_durably
+from raftctl.controller.mysqld_unit.pre_start_protocol import DAMAGE, Damage
+from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection import variables
-from raftctl.mysql.connection.client import Connection, connect
-from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.error_log import innodb_corruption
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 5.0
 FIRST_CHECK_SECONDS: Final = 0.5  # until a new mysqld passes the check, which a CLONE needs to count as complete
-_CALL_SECONDS: Final = 2.0
 
 
-class CorruptionWatch:
-    """Searches mysqld's error log for reports of damaged data, every few seconds.
+class CorruptionWatch(Watcher):
+    what = "checking for damaged data"
+    checks_at_start = True
+    expected, log_level = (MySQLError,), logging.DEBUG
 
-    `session()` returns a number that grows with each reconnect to mysqld. A new number may mean a restart of mysqld."""
-
-    def __init__(self, context: MysqldContext, *, session: Callable[[], int], on_change: Callable[[], None]) -> None:
-        self._context = context
-        self._file = context.directory / DAMAGE
-        self._session = session
-        self._on_change = on_change
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="corruption")
-        self._conn: Connection | None = None
-        self._damage = known_damage(context.directory)
+    def set_up(self) -> None:
+        self._session = Session(self._context)
+        self._damage = DAMAGE.load(self._context.directory)
         self._clean_session = 0
+
+    def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
+        return msgspec.structs.replace(
+            known, damage=self.of(probe.observation.server_uuid) if probe.observation else ""
+        )
 
     def of(self, server_uuid: str) -> str:
         """Return the known damage of this server's data, "" if there is none."""
@@ -56,26 +49,19 @@ class CorruptionWatch:
             return False
         return True if self._clean_session == session else None
 
-    async def run(self) -> None:
-        while True:
-            session = self._session()
-            try:
-                found = await asyncio.get_running_loop().run_in_executor(self._thread, self._check)
-                self._found(found, session)
-            except MySQLError as error:
-                logger.debug("cannot read the error log: %s", error)
-            await asyncio.sleep(CHECK_SECONDS if self._clean_session == self._session() else FIRST_CHECK_SECONDS)
+    async def check(self) -> None:
+        session = self._mysqld.last_probe.session
+        try:
+            self._found(await self._in_thread(self._search), session)
+        finally:
+            is_clean = self._clean_session == self._mysqld.last_probe.session
+            self.pause_seconds = CHECK_SECONDS if is_clean else FIRST_CHECK_SECONDS
 
-    def _check(self) -> Damage:
-        if self._conn is None or self._conn.has_hung_up():
-            endpoint = replace(self._context.endpoint, program=WATCHER)
-            self._conn = connect(endpoint, connect_timeout=_CALL_SECONDS, timeout=_CALL_SECONDS)
-        found = Damage(variables.read(self._conn, "server_uuid"), innodb_corruption(self._conn))
+    def _search(self) -> Damage:
+        conn = self._session.open()
+        found = Damage(variables.read(conn, "server_uuid"), innodb_corruption(conn))
         if found.text and not self.of(found.server_uuid):
-            try:  # here, because an fsync must not stall the event loop
-                write_durably(self._file, msgspec.json.encode(found))
-            except OSError as error:
-                logger.warning("cannot write %s: %s", self._file, error)
+            DAMAGE.try_save(self._context.directory, found)  # here, because an fsync must not stall the event loop
         return found
 
     def _found(self, found: Damage, session: int) -> None:
@@ -86,7 +72,7 @@ class CorruptionWatch:
         if not found.text:
             if self._clean_session != session:
                 self._clean_session = session
-                self._on_change()
+                self._mysqld.poke()
             return
         if self.of(found.server_uuid):
             return
@@ -94,4 +80,4 @@ class CorruptionWatch:
         why = f"InnoDB reports damaged data: {found.text}"
         logger.warning("%s", why)
         self._context.history.add(Event.DATA_DAMAGED, why)
-        self._on_change()
+        self._mysqld.poke()

@@ -26,6 +26,12 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
+from raftctl.controller.watchers.base import Watcher
+from raftctl.mysql.observe.files import directories_of
+from raftctl.planner.local.memory import Circumstances, ProbeResult
+
 logger = logging.getLogger(__name__)
 
 PROBE_INTERVAL_SECONDS: Final = 1.0  # between two test writes
@@ -60,7 +66,7 @@ def writes_completed(device: int) -> int | None:
 
 
 @dataclasses.dataclass(kw_only=True)
-class DiskWatch:
+class DiskTest:
     """Checks the disks of mysqld's directories. Use it in one thread only.
 
     `full` is the directory that had no space at the last test write. Only `check` changes it, so it always belongs to
@@ -125,3 +131,17 @@ class DiskWatch:
                 logger.info("cannot write to %s: %s", directory, error)
             self._finished += 1
         self._found_full = full
+
+
+class DiskWatch(Watcher):
+    what = "watching the disks"
+
+    def set_up(self) -> None:
+        self._test = DiskTest(clock=self._context.clock)
+
+    def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
+        if (files := self._mysqld.files) is None:
+            return known
+        executed = probe.observation.gtid_executed if probe.observation else None
+        seconds = self._test.check(directories_of(files), executed=executed)
+        return msgspec.structs.replace(known, disk_waits_seconds=seconds, disk_full=str(self._test.full or ""))

@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import logging
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import msgspec
@@ -20,14 +18,10 @@ from raftctl.cluster.facts import PathFailure
 from raftctl.cluster.fitness import Fitness, Shared, Violated
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
-from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.process.tasks import wait_for
-from raftctl.durable_file import write_durably
+from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
-from raftctl.formats import from_stored, to_stored
-from raftctl.mysql.connection.client import Connection, connect
-from raftctl.mysql.connection.sessions import WATCHER
-from raftctl.mysql.group.plugin import never_wait
+from raftctl.member_files.state_file import StateFile
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe import running_facts
 from raftctl.mysql.observe.server_facts import (
     ReplicationChannel,
@@ -41,15 +35,13 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, skipped_between
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import COMPARED, UNFIT, judge_running
-from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 
-logger = logging.getLogger(__name__)
 replace = msgspec.structs.replace
 
-FILE: Final = "fitness.json"
+FILE: Final = StateFile("fitness.json", DataRecord, must_be_readable=True)
 CHECK_SECONDS: Final = 5.0
 NAMES_MAX: Final = 5  # tables in one message
-_CALL_SECONDS: Final = 2.0
 _HANGING_SECONDS: Final = 60.0
 
 
@@ -62,34 +54,27 @@ class _Reading(NamedTuple):
     read_only_schemas: int = 0
 
 
-class FitnessWatch:
+class FitnessWatch(Watcher):
     """Keeps `fitness`, this member's verdict on its mysqld."""
 
-    def __init__(self, context: MysqldContext, *, on_change: Callable[[], None]) -> None:
+    what = "checking the requirements"
+    pause_seconds = CHECK_SECONDS
+    expected, log_level = (MySQLError, OSError), logging.DEBUG
+
+    def set_up(self) -> None:
         self.fitness = Fitness()
         self.failure: PathFailure | None = None  # why applications could not write here after a promotion
-        self._schemas_equal_at = context.clock()
-        self._context = context
-        self._on_change = on_change
-        self._file = context.directory / FILE
-        self._record = self._saved = self._load()
+        self._schemas_equal_at = self._context.clock()
+        self._record = self._saved = FILE.load(self._context.directory) or DataRecord()
         self._tracker = FilterTracker()
         self._probe = ProbeResult(0)  # the last one that succeeded
         self._reading: _Reading | None = None
         self._clone_session: int | None = None  # the probes' session in which the record was last compared with a CLONE
         self._violations: tuple[Violated, ...] = ()
-        self._due = asyncio.Event()
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="fitness")
-        self._conn: Connection | None = None
+        self._session = Session(self._context, on_connect=self._forget_filters)
         self._binlog_filters: tuple[tuple[str, str], ...] | None = None  # they change only at a restart
         self._ask_again_at = 0.0
         self._other_engines = running_facts.OtherEngines()
-
-    def _load(self) -> DataRecord:
-        try:
-            return from_stored(self._file.read_bytes(), DataRecord, name=str(self._file))
-        except (FileNotFoundError, msgspec.DecodeError):
-            return DataRecord()
 
     @property
     def is_rebuildable(self) -> bool:
@@ -103,6 +88,11 @@ class FitnessWatch:
         return is_removed and not any(reading.other_engines.values())
 
     # --- with every probe ------------------------------------------------------------------------------
+
+    def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
+        fitness = self.observed(probe, self._context.log.state, confirmed=known.confirmed)
+        failed = known.failed_paths | ({self._context.me: self.failure} if self.failure else {})
+        return replace(known, fitness=fitness, rebuildable=self.is_rebuildable, failed_paths=failed)
 
     def observed(self, probe: ProbeResult, state: ClusterState, *, confirmed: bool) -> Fitness:
         """Return the verdict after `probe`. Does no I/O."""
@@ -120,7 +110,7 @@ class FitnessWatch:
         if earlier is not None and (skipped := skipped_between(earlier, seen)):
             self._record = replace(self._record, skipped=str(skipped))
         if earlier is None or earlier.by_hand != seen.by_hand or self._record != self._saved:
-            self._due.set()
+            self.poke()
         self._judge(state)
         return self.fitness
 
@@ -236,47 +226,31 @@ class FitnessWatch:
 
     # --- every few seconds -----------------------------------------------------------------------------
 
-    async def run(self) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            await wait_for(self._due, CHECK_SECONDS)
-            self._due.clear()
-            await self._save()
-            session = self._probe.session
-            try:
-                reading = await loop.run_in_executor(self._thread, self._read)
-            except (MySQLError, OSError) as error:
-                logger.debug("cannot check the requirements: %s", error)
-                continue
-            state, before = self._context.log.state, self.fitness
-            self._reading = reading
-            self._note_clone(reading, state)
-            self._note_schemas(reading, state)
-            if reading.clone in ("", self._record.clone):
-                self._clone_session = session
-            if reading.facts.variables["offline_mode"] == "OFF":  # a rebuild changes settings for its own needs
-                self._violations = self._evaluate(reading, state)
-            self._judge(state)
-            if self.fitness != before:
-                self._on_change()
+    async def check(self) -> None:
+        if (record := self._record) != self._saved:
+            if await self._save(FILE, record):
+                self._saved = record
+            else:
+                await asyncio.sleep(CHECK_SECONDS)
+        session = self._probe.session
+        reading = await self._in_thread(self._read)
+        state, before = self._context.log.state, self.fitness
+        self._reading = reading
+        self._note_clone(reading, state)
+        self._note_schemas(reading, state)
+        if reading.clone in ("", self._record.clone):
+            self._clone_session = session
+        if reading.facts.variables["offline_mode"] == "OFF":  # a rebuild changes settings for its own needs
+            self._violations = self._evaluate(reading, state)
+        self._judge(state)
+        if self.fitness != before:
+            self._mysqld.poke()
 
-    async def _save(self) -> None:
-        if (record := self._record) == self._saved:
-            return
-        try:
-            await asyncio.to_thread(write_durably, self._file, to_stored(record))
-            self._saved = record
-        except OSError as error:
-            logger.warning("cannot write %s: %s", self._file, error)
-            await asyncio.sleep(CHECK_SECONDS)
+    def _forget_filters(self, _: Connection) -> None:
+        self._binlog_filters, self._ask_again_at = None, 0.0
 
     def _read(self) -> _Reading:
-        if self._conn is None or self._conn.has_hung_up():
-            endpoint = dataclasses.replace(self._context.endpoint, program=WATCHER)
-            self._conn = connect(endpoint, connect_timeout=_CALL_SECONDS, timeout=_CALL_SECONDS)
-            never_wait(self._conn)
-            self._binlog_filters, self._ask_again_at = None, 0.0
-        conn, now = self._conn, self._context.clock()
+        conn, now = self._session.open(), self._context.clock()
         facts = running_facts.read_settings(conn)
         if self._binlog_filters is None and now >= self._ask_again_at:
             self._binlog_filters = binlog_filters(conn, facts.variables)

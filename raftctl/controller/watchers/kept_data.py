@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-import logging
 import os
 import shlex
 import time
@@ -16,18 +15,14 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import Kept
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import utc
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller import kept_files
 from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Covered, Request
-from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.process.tasks import wait_for
+from raftctl.controller.watchers.base import Watcher
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.files import ServerFiles, innodb_paths
 from raftctl.mysql.replication import relay_log
-
-logger = logging.getLogger(__name__)
 
 KEEP_SECONDS: Final = 7 * 24 * 3600  # for a copy that is only a precaution
 CHECK_SECONDS: Final = 2.0
@@ -35,13 +30,16 @@ EMPTY_CHECK_SECONDS: Final = 30.0
 _LIST_SECONDS: Final = 60.0  # MySQL may have very many tablespaces
 
 
-class Keeper:
-    """`kept` lists what is on this host now. The methods without `async` block, except `observed`."""
+class KeptDataWatch(Watcher):
+    """`kept` lists what is on this host now. The methods without `async` block, except `decided`."""
 
-    def __init__(self, context: MysqldContext) -> None:
-        self._context = context
-        self._directory = context.directory
-        self._due = asyncio.Event()
+    what = "looking after kept data"
+    pause_seconds = EMPTY_CHECK_SECONDS
+    checks_at_start = True
+    expected = (OSError,)
+
+    def set_up(self) -> None:
+        self._directory = self._context.directory
         self._session = 0
         self._is_uncovered = False  # the file COVERED is known to be gone
         self.kept: tuple[Kept, ...] = ()
@@ -49,32 +47,33 @@ class Keeper:
 
     # --- before a CLONE --------------------------------------------------------------------------------
 
-    def observed(self, seen: MySQLObservation | None, session: int) -> None:
+    def decided(self) -> None:
         """Notice when somebody could write to mysqld: a write with `sql_log_bin = 0` leaves no other trace."""
+        seen, session = self._mysqld.last_probe.observation, self._mysqld.last_probe.session
         if seen is None:
             return
         if session != self._session:
             self._session, self._is_uncovered, self.note = session, False, ""
-            self._due.set()
+            self.poke()
         if not (self._is_uncovered or seen.super_read_only or seen.offline_mode):
             with contextlib.suppress(OSError):
-                (self._directory / COVERED).unlink(missing_ok=True)
+                (self._directory / COVERED.name).unlink(missing_ok=True)
                 self._is_uncovered = True
 
     def covered(self) -> GTIDSet | None:
         """Return the transactions in the last copy. None if somebody could write since that copy or a CLONE."""
-        covered = kept_files.load(self._directory / COVERED, Covered)
+        covered = COVERED.load(self._directory)
         return None if covered is None else GTIDSet.parse(covered.gtids)
 
     def cloned(self) -> None:
         """Record that the data are a fresh copy of another member's."""
         self._is_uncovered = False
         with contextlib.suppress(OSError):  # then the next CLONE keeps them without need
-            kept_files.store(self._directory / COVERED, Covered())
+            COVERED.save(self._directory, Covered())
 
     def request(self, gtids: GTIDSet, why: str, *, is_precaution: bool, is_missed: bool) -> None:
         """Ask the pre-start check to copy the data directory at mysqld's next start. Raises OSError, MySQLError."""
-        if earlier := kept_files.load(self._directory / REQUEST, Request):
+        if earlier := REQUEST.load(self._directory):
             self.withdraw()
             raise OSError(earlier.error or "mysqld has started without raftctl's pre-start check")
         files = pre_start_protocol.remembered(self._directory)
@@ -88,12 +87,12 @@ class Keeper:
         until = int(time.time()) + KEEP_SECONDS if is_precaution else 0
         copy = Copy(str(place / _name("data")), size, why, until, is_missed)
         secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
-        kept_files.store(self._directory / REQUEST, Request(copy, inside, tuple(map(str, outside)), secured))
+        REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured))
         self.note = f"copies its data directory ({size >> 20} MiB) to {copy.path} before the rebuild"
 
     def withdraw(self) -> None:
         self.note = ""
-        (self._directory / REQUEST).unlink(missing_ok=True)
+        (self._directory / REQUEST.name).unlink(missing_ok=True)
 
     def _paths(self, files: ServerFiles, *, with_logs: bool) -> tuple[tuple[str, ...], list[Path]]:
         """Return the names in the data directory, and the paths outside it, that a copy needs."""
@@ -130,19 +129,10 @@ class Keeper:
 
     # --- afterwards ------------------------------------------------------------------------------------
 
-    def poke(self) -> None:
-        self._due.set()
-
-    async def run(self) -> None:
+    async def check(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._due.set()
-        while True:
-            await wait_for(self._due, CHECK_SECONDS if self.kept else EMPTY_CHECK_SECONDS)
-            self._due.clear()
-            try:
-                self.kept = await asyncio.to_thread(self._review)
-            except OSError as error:
-                logger.warning("cannot look after the kept data: %s", error)
+        self.kept = await asyncio.to_thread(self._review)
+        self.pause_seconds = CHECK_SECONDS if self.kept else EMPTY_CHECK_SECONDS
 
     def _review(self) -> tuple[Kept, ...]:
         kept = []

@@ -1,34 +1,36 @@
 """Test whether this mysqld takes writes, and notice when those on the primary do not finish (rules R17, R18).
 
-Every data member tests once in each round of rehearsals. A primary also does while statements wait."""
+Every data member tests once in each round of rehearsals. A primary also does while statements wait.
+A new primary records its first commit in the history."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import STALLED_SECONDS, PathFailure
 from raftctl.cluster.fitness import Violated
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.process.tasks import in_own_thread, rest
+from raftctl.controller.process.tasks import in_own_thread
+from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
-from raftctl.mysql.connection.client import Connection, connect, connect_aside
+from raftctl.mysql.connection.client import connect, connect_aside
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.sessions import WATCHER
-from raftctl.mysql.group.plugin import never_wait
 from raftctl.mysql.observe import progress
-from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication.replica import wait_applied
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.progress import Sessions, StallJudge, WriteTest
 
 LOOK_SECONDS: Final = 1.0
@@ -40,34 +42,35 @@ _UNTESTED: Final = Violated(
     "raftctl's account lacks CREATE TEMPORARY TABLES, so raftctl cannot notice a stall of InnoDB. "
     "To fix it: run `raftctl bootstrap` with the DBA's account",
 )
-
 WAIT_SECONDS: Final = 10.0  # if no application writes in this time, the history gets no entry
 _SLICE_SECONDS: Final = 0.25  # short, because a controller that stops must wait for the running statement
 
 
-class ProgressWatch:
+class ProgressWatch(Watcher):
     """`judge`: the findings about a primary. `failure`: why this mysqld would take no write as the primary."""
 
-    def __init__(
-        self,
-        context: MysqldContext,
-        *,
-        seen: Callable[[], MySQLObservation | None],
-        files: Callable[[], ServerFiles | None],
-        on_change: Callable[[], None],
-    ) -> None:
+    what = "watching the progress of writes"
+    pause_seconds = LOOK_SECONDS
+
+    def set_up(self) -> None:
         self.judge = StallJudge()
         self.failure: PathFailure | None = None
         self.notices: tuple[Violated, ...] = ()
-        self._context = context
-        self._endpoint = dataclasses.replace(context.endpoint, program=WATCHER)
-        self._seen = seen
-        self._files = files
-        self._on_change = on_change
-        self._connections: dict[str, Connection] = {}
+        self._looking = Session(self._context, dial=connect_aside)
+        self._writing = Session(self._context, dial=connect_aside, timeout=_TEST_SECONDS)
+        self._executed: GTIDSet | None = None
         self._test = WriteTest()
         self._testing: asyncio.Task[None] | None = None
         self._failing_since: float | None = None
+
+    def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
+        return msgspec.structs.replace(
+            known,
+            fitness=msgspec.structs.replace(known.fitness, violations=known.fitness.violations + self.notices),
+            failed_paths=known.failed_paths | ({self._context.me: self.failure} if self.failure else {}),
+            stall=self.judge.stall,
+            commit_is_slow=self.judge.commit_is_slow,
+        )
 
     def test_write(self) -> asyncio.Task[None]:
         """Begin a test, unless one runs. Return the one that runs."""
@@ -83,23 +86,21 @@ class ProgressWatch:
         if not self._test.refusal:
             self._failing_since = None
 
-    async def run(self) -> None:
-        executed, is_quiet = None, False
-        while True:
-            await rest(IDLE_LOOK_SECONDS if is_quiet else LOOK_SECONDS)
-            before, seen, sessions = self._findings(), self._seen(), None
-            is_watched = seen is not None and self._should_move(seen)
-            if seen is None or not is_watched or seen.gtid_executed != executed:
-                self.judge, executed = StallJudge(), seen.gtid_executed if seen else None
-            else:
-                with contextlib.suppress(MySQLError):  # the probe and `failure` still report what is wrong
-                    sessions = await self._look(seen)
-            self.failure = self._failure() if seen is not None and not seen.offline_mode else None
-            if self._test.refusal:
-                self.test_write()
-            is_quiet = self._failing_since is None and (not is_watched or sessions == Sessions())
-            if self._findings() != before:
-                self._on_change()
+    async def check(self) -> None:
+        before, seen, sessions = self._findings(), self._mysqld.last_probe.observation, None
+        is_watched = seen is not None and self._should_move(seen)
+        if seen is None or not is_watched or seen.gtid_executed != self._executed:
+            self.judge, self._executed = StallJudge(), seen.gtid_executed if seen else None
+        else:
+            with contextlib.suppress(MySQLError):  # the probe and `failure` still report what is wrong
+                sessions = await self._look(seen)
+        self.failure = self._failure() if seen is not None and not seen.offline_mode else None
+        if self._test.refusal:
+            self.test_write()
+        is_quiet = self._failing_since is None and (not is_watched or sessions == Sessions())
+        self.pause_seconds = IDLE_LOOK_SECONDS if is_quiet else LOOK_SECONDS
+        if self._findings() != before:
+            self._mysqld.poke()
 
     def _findings(self) -> object:
         return self.judge.stall, self.judge.commit_is_slow, self.failure
@@ -127,9 +128,9 @@ class ProgressWatch:
         return sessions
 
     def _read(self) -> tuple[Sessions, int]:
-        conn, logged = self._open("look", _CALL_SECONDS), 0
+        conn, logged = self._looking.open(), 0
         sessions = Sessions(**progress.count_sessions(conn))
-        if sessions.committing and (files := self._files()):
+        if sessions.committing and (files := self._mysqld.files):
             with contextlib.suppress(OSError, BinlogError):
                 logged = last_file(files).lstat().st_size
         return sessions._replace(holders=progress.lock_holders(conn) if sessions.locked else ""), logged
@@ -137,7 +138,7 @@ class ProgressWatch:
     def _write(self) -> str:
         """Return the error with which mysqld refuses the write. The rehearsal reports a login that fails."""
         try:
-            conn = self._open("test", _TEST_SECONDS)
+            conn = self._writing.open()
         except MySQLError:
             return ""
         try:
@@ -149,14 +150,6 @@ class ProgressWatch:
             return str(error) if is_refused else ""
         self.notices = ()
         return ""
-
-    def _open(self, purpose: str, timeout: float) -> Connection:
-        conn = self._connections.get(purpose)
-        if conn is None or conn.has_hung_up():
-            conn = connect_aside(self._endpoint, connect_timeout=_CALL_SECONDS, timeout=timeout)
-            never_wait(conn)
-            self._connections[purpose] = conn
-        return conn
 
 
 async def record_first_write(context: MysqldContext, seen: MySQLObservation, epoch: int) -> None:

@@ -12,15 +12,18 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from raftctl.client.api import split_address
-from raftctl.cluster.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MemberReport, MySQLState, PathFailure
+from raftctl.cluster.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
-from raftctl.controller.process.tasks import in_own_thread, rest
+from raftctl.controller.process.tasks import in_own_thread
+from raftctl.controller.watchers.base import Watcher
+from raftctl.controller.watchers.progress import ProgressWatch
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import missing_grants, remote_users, replication_user
 from raftctl.mysql.binlog.reader import BinlogError
@@ -33,6 +36,7 @@ from raftctl.mysql.observe.server_facts import missing_privileges
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.dump_request import ask_for_binary_log
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.view import UP_STATES
 
 ROUND_SECONDS: Final = 15.0
@@ -45,55 +49,48 @@ _LACKS_PRIVILEGE: Final = 1227  # ER_SPECIFIC_ACCESS_DENIED_ERROR
 _SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
-class Rehearsals:
+class RehearsalWatch(Watcher):
     """`failed` has the paths that failed at the last attempt, by the name of the source."""
 
-    def __init__(
-        self,
-        context: MysqldContext,
-        *,
-        report: Callable[[], MemberReport],
-        test_write: Callable[[], object],
-        on_change: Callable[[], None],
-    ) -> None:
+    what = "rehearsing a failover"
+    pause_seconds = RETRY_SECONDS
+
+    def set_up(self) -> None:
         self.failed: dict[str, PathFailure] = {}
-        self._context = context
-        self._report = report
-        self._test_write = test_write
-        self._on_change = on_change
         self._failing_since: dict[str, float] = {}
         self._tried_at: dict[str, float] = {}
         self._asked_at = float("-inf")
         self._version = self._turn = 0
 
+    def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
+        return msgspec.structs.replace(known, failed_paths=known.failed_paths | self.failed)
+
     def asked(self) -> None:
         """Record that somebody wants to know the status, so that the next answer is fresher."""
         self._asked_at = self._context.clock()
 
-    async def run(self) -> None:
-        while True:
-            await rest(RETRY_SECONDS)
-            state, before = self._context.log.state, self.failed
-            if state.phase is not Phase.STEADY:
-                continue  # the change of primary uses the last results, and must not wait for new ones
-            if state.version != self._version:
-                self._version, self._tried_at = state.version, {}
-            sources = self._sources(state)
-            due = [source for source in sources if self._is_due(source)]
-            if self._context.me in due and self._context.me in state.data_members:
-                self._test_write()
-            results = await asyncio.gather(*(in_own_thread(partial(self._try, state, source)) for source in due))
-            if self._context.log.state.version == state.version:
-                self._note(dict(zip(due, results, strict=True)), self._sources(state))
-            if self.failed != before:
-                self._on_change()
+    async def check(self) -> None:
+        state, before = self._context.log.state, self.failed
+        if state.phase is not Phase.STEADY:
+            return  # the change of primary uses the last results, and must not wait for new ones
+        if state.version != self._version:
+            self._version, self._tried_at = state.version, {}
+        sources = self._sources(state)
+        due = [source for source in sources if self._is_due(source)]
+        if self._context.me in due and self._context.me in state.data_members:
+            self._mysqld.watcher(ProgressWatch).test_write()
+        results = await asyncio.gather(*(in_own_thread(partial(self._try, state, source)) for source in due))
+        if self._context.log.state.version == state.version:
+            self._note(dict(zip(due, results, strict=True)), self._sources(state))
+        if self.failed != before:
+            self._mysqld.poke()
 
     def _sources(self, state: ClusterState) -> list[str]:
         """Return the members to try. A source that is down or joining has a problem of its own."""
         me = self._context.me
         if me not in state.members or me in state.locked:
             return []
-        own, reports = self._report().mysql, self._context.reports()
+        own, reports = self._report.mysql, self._context.reports()
         if own is None or own.observation is None or own.state not in UP_STATES:
             return []
         others = [m for m in state.data_members if m != me and m in state.certificates and self._context.hears(m)]
@@ -139,11 +136,11 @@ class Rehearsals:
 
     def _follows(self, state: ClusterState) -> bool:
         """A member that is still joining needs its account, but may get its data by CLONE."""
-        own = self._report().mysql
+        own = self._report.mysql
         return self._context.me in state.sync_set or (own is not None and own.state in _SETTLED)
 
     def _try_own(self, state: ClusterState) -> None:
-        own, seen = dataclasses.replace(self._context.endpoint, program=WATCHER), self._report().observation
+        own, seen = dataclasses.replace(self._context.endpoint, program=WATCHER), self._report.observation
         with _as_controller(state, own) as conn:
             try:
                 if seen is not None and seen.semi_sync.replica_status:
@@ -185,7 +182,7 @@ class Rehearsals:
 
     def _holdings(self, source: str) -> GTIDSet:
         """Before a member follows, it commits the harmless transactions that it lacks (`errant_repair`)."""
-        return self._report().on_disk | self._context.reports()[source].harmless
+        return self._report.on_disk | self._context.reports()[source].harmless
 
 
 def local_users(engine: Engine, me: str) -> tuple[str, ...]:

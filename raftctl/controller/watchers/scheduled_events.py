@@ -9,37 +9,31 @@ All this has its own thread and connections, and begins only when the new primar
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 import msgspec
 
-from raftctl.cluster.codec import from_json, to_json
+from raftctl.backoff import Backoff
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.process.tasks import in_own_thread, rest
-from raftctl.durable_file import write_durably
+from raftctl.controller.process.tasks import in_own_thread
+from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
+from raftctl.member_files.state_file import StateFile
 from raftctl.mysql import scheduled_events as sql
 from raftctl.mysql.accounts import changing_accounts
-from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied, NotVerified, StatementTimeout
-from raftctl.mysql.connection.sessions import WATCHER
-from raftctl.mysql.group.plugin import never_wait
 from raftctl.planner.local.scheduled_events import came_after, lacking, may_have_run, statuses
 
-logger = logging.getLogger(__name__)
-
-FILE: Final = "scheduled-events.json"
+FILE: Final = StateFile("scheduled-events.json", EventList, if_damaged=EventList(), names_format=False)
 ROUND_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 30.0
 SAVE_SECONDS: Final = 60.0  # if only the GTIDs have changed. They say how much of the binary log a new primary reads
@@ -48,22 +42,19 @@ _LOOK_SECONDS: Final = 0.25  # between two looks whether this member has become 
 _CALL_SECONDS: Final = 5.0
 _SAME_START_SECONDS: Final = 2  # a server's start time is computed from two rounded numbers
 _NAMES_SHOWN: Final = 10
-_BY_HAND: Final = "Run ALTER EVENT ... ENABLE for those that must run"
-
-AskPrimary = Callable[[str], Awaitable[EventList | None]]
+_HOW_TO_ENABLE: Final = "Run ALTER EVENT ... ENABLE for those that must run"
 
 
-class EventKeeper:
-    """`report()` returns this member's latest report. `ask(primary)` returns what `answer` does there."""
+class ScheduledEventsWatch(Watcher):
+    what = "keeping scheduled events"
+    pause_seconds = _LOOK_SECONDS
+    log_level = logging.INFO
 
-    def __init__(self, context: MysqldContext, *, report: Callable[[], MemberReport], ask: AskPrimary) -> None:
-        self._context = context
-        self._report = report
-        self._ask = ask
-        self._file = context.directory / FILE
-        self._conn: Connection | None = None
-        self._known = self._saved = self._load()  # None: this member has never seen another one as the primary
-        self._saved_at = context.clock()
+    def set_up(self) -> None:
+        context = self._context
+        self._session = Session(context, _CALL_SECONDS, _CALL_SECONDS, on_connect=_require_privilege)
+        self._known = self._saved = FILE.load(context.directory)  # None: it has never seen another one as the primary
+        self._saved_at, self._next_round = context.clock(), 0.0
         self._primary_ended: float | None = None
         self._notes: list[tuple[Event, str]] = []  # from the thread, for the history
         self._begin_epoch(0)
@@ -75,16 +66,7 @@ class EventKeeper:
         self._owed: dict[EventName, EventStatus] = {}  # what this primary has yet to set
         self._strays: set[EventName] = set()  # those of `_owed` that were still enabled when this member took over
         self._said: set[tuple[Event, str]] = set()
-        self._error, self._pause, self._retry_at = "", 0.0, float("-inf")
-
-    def _load(self) -> EventList | None:
-        try:
-            known: EventList = from_json(self._file.read_bytes(), EventList)
-        except FileNotFoundError:
-            return None
-        except (OSError, ValueError, msgspec.DecodeError):
-            return EventList()
-        return known
+        self._error, self._retry = "", Backoff(ROUND_SECONDS / 2, RETRY_SECONDS_MAX)
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         old = before.primary
@@ -96,49 +78,52 @@ class EventKeeper:
     def answer(self) -> EventList | None:
         """Return this primary's list, None if it has none yet."""
         state = self._context.log.state
-        if not (
-            self._has_taken_over and self._known and (state.primary, state.epoch) == (self._context.me, self._epoch)
-        ):
-            return None
-        return self._known
+        leads = (state.primary, state.epoch) == (self._context.me, self._epoch)
+        return self._known if leads and self._has_taken_over else None
 
-    async def run(self) -> None:
-        due = 0.0
-        while True:
-            await rest(_LOOK_SECONDS)
-            state, report, now = self._context.log.state, self._report(), self._context.clock()
-            if state.phase is not Phase.STEADY or report.mysql is None or report.epoch != state.epoch:
-                continue
-            leads = state.primary == self._context.me
-            if not (_can_commit(state, report) if leads else report.mysql.state is not MySQLState.UNKNOWN):
-                continue
-            if state.epoch != self._epoch:
-                self._begin_epoch(state.epoch)
-            elif now < due:
-                continue
-            due = now + ROUND_SECONDS
-            await (self._lead() if leads else self._follow(state.primary, report))
-            await self._save()
+    async def check(self) -> None:
+        state, report, now = self._context.log.state, self._report, self._context.clock()
+        if state.phase is not Phase.STEADY or report.mysql is None or report.epoch != state.epoch:
+            return
+        leads = state.primary == self._context.me
+        if not (_can_commit(state, report) if leads else report.mysql.state is not MySQLState.UNKNOWN):
+            return
+        if state.epoch != self._epoch:
+            self._begin_epoch(state.epoch)
+        elif now < self._next_round:
+            return
+        self._next_round = now + ROUND_SECONDS
+        await (self._lead() if leads else self._follow(state.primary, report))
+        await self._save_list()
 
     async def _attempt(self, work: Callable[[], None]) -> MySQLError | None:
         """Run `work` in a thread, and return its error. After an error, skip it for longer and longer."""
-        if self._context.clock() < self._retry_at:
+        if not self._retry.is_due(self._context.clock()):
             return None
         try:
             await in_own_thread(work)
         except MySQLError as error:
-            if str(error) != self._error:
-                logger.info("cannot keep the scheduled events: %s", error)
-            self._error, self._pause = str(error), min(2 * self._pause or ROUND_SECONDS / 2, RETRY_SECONDS_MAX)
-            self._retry_at = self._context.clock() + self._pause
+            self._error = self._log_if_new(error, self._error)
+            self._retry.failed(self._context.clock())
             return error
-        self._error, self._pause = "", 0.0
+        self._error = ""
+        self._retry.reset()
         return None
+
+    async def _save_list(self) -> None:
+        known, saved, now = self._known, self._saved, self._context.clock()
+        if known is None or known == saved:
+            return
+        is_same = saved and (known.events, known.scheduler) == (saved.events, saved.scheduler)
+        if is_same and saved and _same_process(known, saved) and now - self._saved_at < SAVE_SECONDS:
+            return
+        await self._save(FILE, known)
+        self._saved, self._saved_at = known, now
 
     # --- as a replica ----------------------------------------------------------------------------------
 
     async def _follow(self, primary: str, report: MemberReport) -> None:
-        self._known = known = await self._ask(primary) or self._known or EventList()
+        self._known = known = await self._context.events_of(primary) or self._known or EventList()
         decided = {name for name, status in known.events if status is not EventStatus.REPLICA_SIDE}
         is_replica = report.mysql is not None and report.mysql.state is MySQLState.REPLICA
         if decided and (is_replica or self._has_several_primaries()):
@@ -146,7 +131,7 @@ class EventKeeper:
 
     def _disable_strays(self, primary: str, names: set[EventName]) -> None:
         """Disable those of the primary's events `names` that are enabled here."""
-        conn = self._open()
+        conn = self._session.open()
         for event in sql.read_events(conn):
             if event.status is EventStatus.ENABLED and event.name in names:
                 if self._context.log.state.primary != primary:
@@ -167,7 +152,7 @@ class EventKeeper:
                 self._context.history.add(*note, epoch=self._epoch)
 
     def _keep(self) -> None:
-        conn, known = self._open(), self._known
+        conn, known = self._session.open(), self._known
         current = sql.read_list(conn)
         changed_elsewhere: set[EventName] = set()
         if known is not None and not (self._has_taken_over and _same_process(known, current)):
@@ -190,13 +175,13 @@ class EventKeeper:
     def _warn_of_lacking(self, conn: Connection, known: EventList, current: EventList) -> None:
         if not lacking(known, dict(current.events), ()):
             return
-        with self._connect() as reader:
+        with self._session.another() as reader:
             later = self._changes(reader, sql.read_list(conn).gtids - known.gtids)
             if names := lacking(known, dict(current.events), later):
                 self._warn(f"the new primary lacks these enabled events: {_listed(names)}. Create them again")
 
     def _has_several_primaries(self) -> bool:
-        seen = self._report().observation
+        seen = self._report.observation
         return seen is not None and seen.group is not None and seen.group.has_several_primaries
 
     def _decide(self, conn: Connection, known: EventList, current: EventList) -> dict[EventName, EventStatus]:
@@ -207,11 +192,11 @@ class EventKeeper:
             return {}
         if known.server_uuid and sql.are_purged(conn, came_after(known, current)):
             self._warn("check the status of recently changed events: the binary log of that time is purged")
-        with self._connect() as reader:
+        with self._session.another() as reader:
             later = self._changes(reader, sql.read_list(conn).gtids - known.gtids)  # `current.gtids` may be too old
             found = statuses(events, known, later, ignore_case=sql.schemas_ignore_case(conn))
         if unknown := (events.keys() & disabled) - found.keys():
-            self._warn(f"it is unknown whether these events were enabled: {_listed(unknown)}. {_BY_HAND}")
+            self._warn(f"it is unknown whether these events were enabled: {_listed(unknown)}. {_HOW_TO_ENABLE}")
         # This member's own transactions came after the previous primary's, so they do not count.
         before = current.gtids - current.gtids.restrict(current.server_uuid)
         ended = None if self._has_several_primaries() else self._primary_ended  # the others stay writable
@@ -222,7 +207,7 @@ class EventKeeper:
             and may_have_run(events[name].due, now=time.time(), unchanged=before <= known.gtids, primary_ended=ended)
         ]
         if ran:
-            self._warn(f"the previous primary may have run these one-time events: {_listed(ran)}. {_BY_HAND}")
+            self._warn(f"the previous primary may have run these one-time events: {_listed(ran)}. {_HOW_TO_ENABLE}")
         found |= dict.fromkeys(ran, EventStatus.DISABLED)
         return {
             name: status
@@ -285,37 +270,10 @@ class EventKeeper:
     def _warn(self, why: str) -> None:
         self._notes.append((Event.EVENTS_NOT_ENABLED, why))
 
-    # --- mysqld and the disk ---------------------------------------------------------------------------
 
-    def _open(self) -> Connection:
-        if self._conn is None or self._conn.has_hung_up():
-            self._conn = self._connect()
-            try:
-                if not sql.can_see_events(self._conn):
-                    raise AccessDenied("raftctl's MySQL account lacks the privilege EVENT")
-            except MySQLError:
-                self._conn.close()  # only a new session gets new privileges
-                raise
-        return self._conn
-
-    def _connect(self) -> Connection:
-        endpoint = replace(self._context.endpoint, program=WATCHER)
-        conn = connect(endpoint, connect_timeout=_CALL_SECONDS, timeout=_CALL_SECONDS)
-        never_wait(conn)
-        return conn
-
-    async def _save(self) -> None:
-        known, saved, now = self._known, self._saved, self._context.clock()
-        if known is None or known == saved:
-            return
-        is_same = saved and (known.events, known.scheduler) == (saved.events, saved.scheduler)
-        if is_same and saved and _same_process(known, saved) and now - self._saved_at < SAVE_SECONDS:
-            return
-        try:
-            await asyncio.to_thread(write_durably, self._file, to_json(known))
-        except OSError as error:
-            logger.warning("cannot write %s: %s", self._file, error)
-        self._saved, self._saved_at = known, now
+def _require_privilege(conn: Connection) -> None:
+    if not sql.can_see_events(conn):  # the error ends the session: only a new one gets new privileges
+        raise AccessDenied("raftctl's MySQL account lacks the privilege EVENT")
 
 
 def _can_commit(state: ClusterState, report: MemberReport) -> bool:

@@ -9,8 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Awaitable, Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -19,8 +18,9 @@ from raftctl.client.api import split_address
 from raftctl.cluster.authorities import usable_authorities
 from raftctl.cluster.names import ADMIN_USER, shortened
 from raftctl.cluster.state import ClusterState, ServerCertificate
-from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.process.tasks import wait_for
+from raftctl.controller.coordination.messages import ShowCertificate
+from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
+from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
 from raftctl.member_files.config import load, load_secrets
 from raftctl.mysql.accounts import replication_user
@@ -65,27 +65,20 @@ class AuthorityFiles:
         server = self._certificates().get(member)
         if server is None:
             raise MySQLError(f"the certificate of {member}'s mysqld is not known yet")
-        if not server.authority:
-            return ""
-        files = self._own()
-        if files is None:
-            raise MySQLError("mysqld's data directory is not known yet")
-        try:
-            self._keep(files, authority_name(member), authority_file(server))
-        except OSError as error:
-            raise MySQLError(f"cannot write the certificate of {member}: {error}") from None
-        return authority_name(member)
+        return self._provide(authority_name(member), authority_file(server)) if server.authority else ""
 
     def file_for_all(self) -> str:
         """Write one CA file for the mysqlds of all members. Return its name. Raises MySQLError."""
-        files = self._own()
-        if files is None:
+        return self._provide(AUTHORITIES, self._joined())
+
+    def _provide(self, name: str, data: bytes) -> str:
+        if (files := self._own()) is None:
             raise MySQLError("mysqld's data directory is not known yet")
         try:
-            self._keep_for_all(files)
+            self._keep(files, name, data)
         except OSError as error:
-            raise MySQLError(f"cannot write the members' certificates: {error}") from None
-        return AUTHORITIES
+            raise MySQLError(f"cannot write the certificate file {name}: {error}") from None
+        return name
 
     def keep_all(self) -> None:
         """Write all missing or changed files. Raises OSError."""
@@ -94,12 +87,11 @@ class AuthorityFiles:
             if files is not None and server.authority:
                 self._keep(files, authority_name(member), authority_file(server))
         if files is not None and _identity(Path(files.datadir, AUTHORITIES)) != (0, 0):  # only a MySQL group needs it
-            self._keep_for_all(files)
+            self._keep(files, AUTHORITIES, self._joined())
 
-    def _keep_for_all(self, files: ServerFiles) -> None:
+    def _joined(self) -> bytes:
         authorities = usable_authorities(self._certificates().values())
-        joined = b"".join(authority_file(ServerCertificate(b"", authority)) for authority in authorities)
-        self._keep(files, AUTHORITIES, joined)
+        return b"".join(authority_file(ServerCertificate(b"", authority)) for authority in authorities)
 
     def _keep(self, files: ServerFiles, name: str, data: bytes) -> None:
         path = Path(files.datadir, name)
@@ -134,53 +126,39 @@ def try_login(config_path: Path, member: str, certificate: ServerCertificate) ->
     connect(endpoint, connect_timeout=_LOGIN_SECONDS).close()  # its first statement fails if init_connect does
 
 
-class CertificateWatch:
+class CertificateWatch(Watcher):
     """Reports this mysqld's certificate. Writes the CA files that verify the other mysqlds."""
 
-    def __init__(
-        self,
-        context: MysqldContext,
-        files: AuthorityFiles,
-        *,
-        show: Callable[[ServerCertificate], Awaitable[object]],
-    ) -> None:
-        self._context = context
-        self._files = files
-        self._show = show
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="certificate")
-        self._wake = asyncio.Event()
+    what = "comparing certificates"
+    pause_seconds = CHECK_SECONDS
+    checks_at_start = True
+    expected, log_level = (OSError,), logging.INFO
+
+    def set_up(self) -> None:
+        context = self._context
+        self.authorities = AuthorityFiles(lambda: remembered(context.directory), lambda: context.log.state.certificates)
         context.log.listen(self._state_changed)
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         if after.primary == self._context.me != before.primary:
             # Check the certificate soon, as the replicas will verify it. But do not delay the first write.
-            asyncio.get_running_loop().call_later(PROMOTED_SECONDS, self._wake.set)
+            asyncio.get_running_loop().call_later(PROMOTED_SECONDS, self.poke)
         if (before.certificates, before.members.keys()) != (after.certificates, after.members.keys()):
-            self._wake.set()
+            self.poke()
 
-    async def run(self) -> None:
-        while True:
-            self._wake.clear()
-            if self._context.me in self._context.log.state.members:
-                try:
-                    await self._check()
-                except OSError as error:
-                    logger.info("cannot check the certificates: %s", error)
-            await wait_for(self._wake, CHECK_SECONDS)
-
-    async def _check(self) -> None:
-        loop = asyncio.get_running_loop()
+    async def check(self) -> None:
+        if self._context.me not in self._context.log.state.members:
+            return
         known = self._context.log.state.certificates.get(self._context.me)
         try:
-            shown = await loop.run_in_executor(self._thread, self._read, known)
+            shown = await self._in_thread(
+                lambda: read_certificate(self._context.endpoint, known, timeout=_CALL_SECONDS)
+            )
             if shown != known:
-                await self._show(shown)
+                await self._context.ask_leader(ShowCertificate(shown))
         except MySQLError as error:  # continue: the other members' CA files are needed even if mysqld does not answer
             logger.info("cannot read mysqld's certificate: %s", error)
-        await loop.run_in_executor(self._thread, self._files.keep_all)
-
-    def _read(self, known: ServerCertificate | None) -> ServerCertificate:
-        return read_certificate(self._context.endpoint, known, timeout=_CALL_SECONDS)
+        await self._in_thread(self.authorities.keep_all)
 
 
 def authority_name(member: str) -> str:

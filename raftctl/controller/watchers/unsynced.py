@@ -8,26 +8,38 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import logging
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.controller.process.tasks import rest
+from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
-from raftctl.member_files import unsynced_mark
-from raftctl.member_files.unsynced_mark import Mark
+from raftctl.hosts.boot import boot_id
+from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.relay_log import RelayLogs
-
-logger = logging.getLogger(__name__)
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 
 SYNC_SECONDS: Final = 1.0  # this bounds what a loss of power can take
+
+
+class Mark(msgspec.Struct, frozen=True):
+    """`boot`: the boot of the host whose memory has these writes, "" if they are known to be lost.
+
+    The other fields say where the relay log is, so that it can be synced while mysqld does not answer."""
+
+    boot: str = ""
+    datadir: str = ""
+    index: str = ""
+    owner: int | None = None
+
+
+FILE: Final = StateFile("unsynced", Mark, if_damaged=Mark(), must_be_readable=True)  # damaged: as of an earlier boot
 
 
 class UnsyncedRelayLog:
@@ -37,7 +49,7 @@ class UnsyncedRelayLog:
         self._directory = directory
         self._boot = boot
         self._changing = threading.RLock()
-        self._mark = unsynced_mark.load(directory)
+        self._mark = FILE.load(directory)
         self._forgot_again = False
 
     @property
@@ -66,7 +78,7 @@ class UnsyncedRelayLog:
 
     def mysqld_stopped(self, *, timeout: float) -> None:
         """Sync what a stopped mysqld has left, so that the next boot has forgotten nothing. Raises like `end`."""
-        if self._sync_marked(timeout):
+        if self.sync_marked(timeout):
             self._remove()
 
     def caught_up(self) -> None:
@@ -78,27 +90,7 @@ class UnsyncedRelayLog:
                 self._set_boot(self._boot)
             self._forgot_again = False
 
-    async def keep_synced(self, observation: Callable[[], MySQLObservation | None]) -> None:
-        """Sync the relay log every SYNC_SECONDS, unless it is known that nothing has arrived."""
-        synced: MySQLObservation | None = None  # the observation before the last sync
-        seen, failure = synced, ""
-        while True:
-            await rest(SYNC_SECONDS)
-            before, seen = seen, observation()
-            # While the controller is in a long action, it makes no new observation.
-            is_idle = seen and synced and seen is not before and seen.gtid_received == synced.gtid_received
-            if is_idle or not self.is_marked:
-                continue
-            try:
-                await asyncio.to_thread(self._sync_marked, SYNC_SECONDS)
-            except (MySQLError, OSError) as error:
-                if str(error) != failure:
-                    logger.warning("%s", error)
-                failure = str(error)
-            else:
-                synced, failure = seen, ""
-
-    def _sync_marked(self, timeout: float) -> bool:
+    def sync_marked(self, timeout: float) -> bool:
         mark = self._mark
         if mark is None or not mark.datadir:
             return False
@@ -125,16 +117,41 @@ class UnsyncedRelayLog:
             mark = msgspec.structs.replace(self._mark, boot=boot)
             if boot != self._boot:
                 self._mark = mark  # it counts even if the disk refuses this write too
-            unsynced_mark.save(self._directory, mark)
+            FILE.save(self._directory, mark)
             self._mark = mark
 
     def _store(self, mark: Mark) -> None:
         if mark != self._mark:
-            unsynced_mark.save(self._directory, mark)
+            FILE.save(self._directory, mark)
             self._mark = mark
 
     def _remove(self) -> None:
         with self._changing:
             if self._mark is not None and not self.forgot:
                 self._mark = None  # first: if the file goes and the call fails, the next `begin` must write it again
-                unsynced_mark.remove(self._directory)
+                FILE.remove(self._directory)
+
+
+class RelayLogWatch(Watcher):
+    """Syncs the relay log every SYNC_SECONDS, unless it is known that nothing has arrived."""
+
+    what = "syncing the relay log"
+    pause_seconds = SYNC_SECONDS
+    expected = (MySQLError, OSError)
+
+    def set_up(self) -> None:
+        self.unsynced = UnsyncedRelayLog(self._context.directory, boot=boot_id())
+        self._seen: MySQLObservation | None = None
+        self._synced: MySQLObservation | None = None  # the observation before the last sync
+
+    def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
+        return msgspec.structs.replace(known, unsynced=self.unsynced.is_marked, forgot=self.unsynced.forgot)
+
+    async def check(self) -> None:
+        seen, synced = self._mysqld.last_probe.observation, self._synced
+        before, self._seen = self._seen, seen
+        # While the controller is in a long action, it makes no new observation.
+        is_idle = seen and synced and seen is not before and seen.gtid_received == synced.gtid_received
+        if self.unsynced.is_marked and not is_idle:
+            await asyncio.to_thread(self.unsynced.sync_marked, SYNC_SECONDS)
+            self._synced = seen

@@ -10,11 +10,12 @@ from typing import Any
 
 import pytest
 
-from raftctl.controller.watchers.errant_repair import SEARCH_SECONDS, HarmlessWatch
-from raftctl.controller.watchers.scheduled_events import RETRY_SECONDS_MAX, EventKeeper
+from raftctl.controller.watchers.errant import SEARCH_SECONDS, ErrantRepairWatch
+from raftctl.controller.watchers.scheduled_events import RETRY_SECONDS_MAX, ScheduledEventsWatch
 from raftctl.mysql.binlog.row_changes import Proof
 from raftctl.mysql.connection.errors import AccessDenied
 from tests.support.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
+from tests.support.watched_mysqld import a_mysqld
 
 
 def a_context(directory: Path) -> Any:
@@ -28,7 +29,7 @@ def test_a_failed_search_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyP
     context, errant = a_context(tmp_path), gtids("B:1")
     seen = a_replica(executed="A:1-100,B:1", server_uuid=UUIDS["B"])
     report = a_report("db2", state=context.log.state, seen=seen)
-    watch = HarmlessWatch(context, report=lambda: report, on_change=lambda: None, on_write=lambda: None)
+    watch = ErrantRepairWatch(context, a_mysqld(context, report))
     answers = [None, None, Proof(errant, frozenset({"FLUSH"}))]
 
     async def prove(_: object) -> Proof | None:
@@ -54,7 +55,7 @@ def test_a_lasting_error_with_events_is_logged_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     context, tried = a_context(tmp_path), []
-    keeper = EventKeeper(context, report=lambda: a_report("db2"), ask=lambda _: asyncio.sleep(0))
+    keeper = ScheduledEventsWatch(context, a_mysqld(context))
 
     def refuse() -> None:
         tried.append(context.now)
@@ -65,7 +66,7 @@ def test_a_lasting_error_with_events_is_logged_once(
             context.now = second
             await keeper._lead()
 
-    monkeypatch.setattr(keeper, "_open", refuse)
+    monkeypatch.setattr(keeper._session, "open", refuse)
     with caplog.at_level(logging.INFO):
         asyncio.run(scenario())
     assert tried[-1] - tried[-2] == RETRY_SECONDS_MAX

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.watchers.disk import UNCOUNTED_SECONDS, DiskWatch, write_block
+from raftctl.controller.watchers.disk import UNCOUNTED_SECONDS, DiskTest, write_block
 from tests.support.waiting import wait_until
 
 
@@ -22,7 +22,7 @@ class Disk:
         self.writing = threading.Event()
         self.may_return = threading.Event()
         self.free = 1 << 30
-        self.watch = DiskWatch(
+        self.watch = DiskTest(
             write=self._write,
             completed=lambda _: self.completed,
             free=lambda _: self.free,
@@ -89,7 +89,7 @@ def test_slow_writes_to_several_directories_do_not_add_up() -> None:
         began.release()
         may_return.acquire(timeout=30)
 
-    watch, directories = DiskWatch(write=write, completed=lambda _: None, clock=lambda: now), [Path("/")] * 3
+    watch, directories = DiskTest(write=write, completed=lambda _: None, clock=lambda: now), [Path("/")] * 3
     watch.check(directories)
     for _ in directories:
         assert began.acquire(timeout=30)

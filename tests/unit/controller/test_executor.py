@@ -54,8 +54,10 @@ def a_new_controller(
         members=dict,
         password=unused,
         held_by=unused,
+        events_of=unused,
+        ask_leader=unused,
     )
-    return ActionExecutor(context, authorities=unused, spare=list, cloning=cloning, kill=kill)
+    return ActionExecutor(context, authorities=unused, unsynced=unused, spare=list, cloning=cloning, kill=kill)
 
 
 @pytest.mark.parametrize(

@@ -4,11 +4,11 @@ import asyncio
 from types import SimpleNamespace
 
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.watchers.failsafe import FailsafeKeeper
+from raftctl.controller.watchers.failsafe import FailsafeWatch
 from raftctl.mysql.connection.client import Endpoint
-from raftctl.planner.lease import Lease
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_state
+from tests.support.watched_mysqld import a_mysqld
 
 
 def test_a_replica_stays_in_the_terms_while_its_controller_cannot_observe_it(tmp_path):
@@ -19,7 +19,7 @@ def test_a_replica_stays_in_the_terms_while_its_controller_cannot_observe_it(tmp
     context = SimpleNamespace(me="db1", log=log, directory=tmp_path, endpoint=endpoint, reports=lambda: reports)
 
     async def agreed():
-        keeper = FailsafeKeeper(context, Lease(0.0), is_current=lambda: True, is_writable=lambda: True)
+        keeper = FailsafeWatch(context, a_mysqld(context))
         await keeper._keep_terms()
         before = keeper._agreed
         reports["db3"].observation = None

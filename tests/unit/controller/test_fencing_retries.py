@@ -62,8 +62,10 @@ def reconciler_of(directory: Path, history: History, log: ClusterLog, lease: Lea
         members=dict,
         password=lambda _member, _uid: Secret("p"),
         held_by=nobody_asks,
+        events_of=nobody_asks,
+        ask_leader=nobody_asks,
     )
-    return MysqldReconciler(context, lease=lease, show=nobody_asks, on_change=lambda: None)
+    return MysqldReconciler(context, lease=lease)
 
 
 def test_a_failed_fencing_is_repeated(tmp_path: Path) -> None:

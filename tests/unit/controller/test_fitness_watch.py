@@ -20,6 +20,7 @@ from raftctl.mysql.observe.server_facts import bare_facts
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.secret import Secret
 from tests.support.planner_builders import a_member, a_replica, a_report, a_state
+from tests.support.watched_mysqld import a_mysqld
 
 FILTER = ("replicate_ignore_db = app",)
 FILTERED = ProbeResult(1, a_replica(by_hand=ByHand(filters=FILTER)))
@@ -39,9 +40,11 @@ def watch_of_db2(directory: Path, changed: asyncio.Event, **filters: tuple[str, 
         members=dict,
         password=unused,
         held_by=unused,
+        events_of=unused,
+        ask_leader=unused,
         reports=lambda: reports,
     )
-    return fitness.FitnessWatch(context, on_change=changed.set)
+    return fitness.FitnessWatch(context, a_mysqld(context, poke=changed.set))
 
 
 def test_a_member_without_the_common_filter_counts_once_it_has_joined(tmp_path: Path) -> None:

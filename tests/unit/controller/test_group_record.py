@@ -53,7 +53,7 @@ def test_no_writes_are_held_while_a_leader_of_the_last_release_would_admit_nobod
 
 
 def test_a_file_that_is_damaged_or_cannot_be_written_stops_nothing(tmp_path: Path) -> None:
-    (tmp_path / FILE).write_text("{")
+    (tmp_path / FILE.name).write_text("{")
     assert read(tmp_path, "one") == GroupRecord("one")
     assert read(tmp_path / "missing", "one", write=RECORD) == RECORD
 

@@ -11,7 +11,7 @@ import pytest
 
 from raftctl.controller import kept_files
 from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Request
-from raftctl.controller.watchers.kept_data import Keeper
+from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.mysql.observe.files import ServerFiles
 
 
@@ -23,7 +23,7 @@ def copy_of(tmp_path, *outside):
     files = ServerFiles(str(data), str(data / "binlog.index"), str(data / "ibdata1"), os.geteuid())
     target = state / "kept" / "1-data"
     request = Request(Copy(str(target), 4, "a test"), tuple(kept_files.names_in(files)), tuple(map(str, outside)), "")
-    kept_files.store(state / REQUEST, request)
+    REQUEST.save(state, request)
     kept_files.carry_out(state, files, request, is_cancelled=lambda: False)
     return state, target
 
@@ -35,14 +35,14 @@ def test_a_copy_has_the_files_from_other_disks_too(tmp_path):
     state, target = copy_of(tmp_path, undo)
     assert (target / "app" / "t.ibd").read_text() == "rows"
     assert (target / kept_files.ELSEWHERE / undo.relative_to("/")).read_text() == "undo"
-    assert ([one.path for one in kept_files.recorded(state)], (state / REQUEST).exists()) == ([str(target)], False)
+    assert ([one.path for one in kept_files.recorded(state)], (state / REQUEST.name).exists()) == ([str(target)], False)
 
 
 def test_a_copy_that_fails_leaves_nothing_and_allows_no_clone(tmp_path):
     (tmp_path / "gone.ibd").symlink_to("nowhere")
     state, target = copy_of(tmp_path, tmp_path / "gone.ibd")
-    assert "gone.ibd" in kept_files.load(state / REQUEST, Request).error
-    assert (target.exists(), (state / COVERED).exists(), kept_files.recorded(state)) == (False, False, [])
+    assert "gone.ibd" in REQUEST.load(state).error
+    assert (target.exists(), (state / COVERED.name).exists(), kept_files.recorded(state)) == (False, False, [])
 
 
 def test_removing_a_copy_follows_no_link(tmp_path):
@@ -59,7 +59,7 @@ async def test_only_a_precaution_gives_way_to_time_or_a_full_disk(tmp_path, monk
     for name, until in {"old": 1, "only": 0, "recent": int(time.time()) + 3600}.items():
         (tmp_path / "kept" / name).mkdir(parents=True)
         kept_files.record(tmp_path, Copy(str(tmp_path / "kept" / name), 1, name, until))
-    keeper = Keeper(SimpleNamespace(directory=tmp_path, history=SimpleNamespace(add=lambda *_: None)))
+    keeper = KeptDataWatch(SimpleNamespace(directory=tmp_path, history=SimpleNamespace(add=lambda *_: None)), None)
     running = asyncio.create_task(keeper.run())
     async with asyncio.timeout(30):
         while not keeper.kept:  # noqa: ASYNC110

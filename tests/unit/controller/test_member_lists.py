@@ -21,7 +21,7 @@ from raftctl.controller.api.routes import Api
 from raftctl.controller.coordination import known_members, messages
 from raftctl.controller.coordination.known_members import FILE, MemberList, MembersFile
 from raftctl.controller.node import Node
-from raftctl.member_files import incarnation
+from raftctl.member_files import incarnation, state_file
 from raftctl.member_files.config import Secrets
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
@@ -108,11 +108,11 @@ async def test_the_log_counts_only_once_it_is_confirmed(tmp_path: Path) -> None:
 async def test_a_slow_disk_does_not_stop_the_controller(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     released, saved = threading.Event(), []
 
-    def write(_: Path, content: bytes) -> None:
+    def write(_: Path, content: bytes, mode: int) -> None:
         released.wait(3)
         saved.append(content)
 
-    monkeypatch.setattr(known_members, "write_durably", write)
+    monkeypatch.setattr(state_file, "write_durably", write)
     peers = witnesses("w1")
     node = controller(tmp_path, "w1", peers)
     node.log.load_snapshot(pack(ClusterState(members=peers | witnesses("w9"), member_changes=3)))

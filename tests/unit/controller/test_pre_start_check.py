@@ -184,7 +184,7 @@ async def test_a_damaged_server_keeps_its_uuid(host: Host) -> None:
     """With a new one, it would count as undamaged. A CLONE replaces the data, and the transactions with them."""
     uuid_file = Path(host.files.datadir) / "auto.cnf"
     uuid_file.write_text(f"[auto]\nserver-uuid={A}\n")
-    damage = host.directory / protocol.DAMAGE
+    damage = host.directory / protocol.DAMAGE.name
     damage.write_bytes(to_json(protocol.Damage(A, "page corruption")))
     await host.run_pre_start_check()
     assert host.has_uuid

@@ -29,7 +29,7 @@ class Executor(ActionExecutor):
     def __init__(self, directory: Path, origin: int, monkeypatch: pytest.MonkeyPatch) -> None:
         context: Any = SimpleNamespace(directory=directory, cluster_id="", log=SimpleNamespace(state=STATE))
         unused: Any = None
-        super().__init__(context, authorities=unused, spare=unused, cloning=unused, kill=unused)
+        super().__init__(context, authorities=unused, unsynced=unused, spare=unused, cloning=unused, kill=unused)
         self.group_record.change(lambda _: GroupRecord(origin=1, newest=1))
         self.history: list[str] = []
         log = made.binlog(GTIDSet(), map(made.transaction, LOGGED.intervals()))
@@ -38,7 +38,7 @@ class Executor(ActionExecutor):
         pre_start_protocol.remember(directory, files)
         monkeypatch.setattr(group_actions.variables, "read", lambda *_: "uuid")
         monkeypatch.setattr(group_actions.plugin, "read_view", lambda _: GroupView("uuid"))
-        monkeypatch.setattr(group_actions.group_logs, "last_bootstrap", lambda _: origin)
+        monkeypatch.setattr(group_actions.logs, "last_bootstrap", lambda _: origin)
 
     def _open(self) -> Any:
         return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,8 +13,9 @@ from raftctl.controller.watchers import unsynced as module
 from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import SANDBOX_BOOT, boot_id
-from raftctl.member_files import unsynced_mark
+from raftctl.planner.local.memory import ProbeResult
 from tests.support.planner_builders import a_replica
+from tests.support.watched_mysqld import a_mysqld
 
 
 class Server:
@@ -32,7 +34,7 @@ class Server:
         return None
 
     def execute(self, _, values, timeout):
-        self.changes.append((values[0], (self.directory / unsynced_mark.FILE).exists()))
+        self.changes.append((values[0], (self.directory / module.FILE.name).exists()))
 
 
 @pytest.fixture
@@ -114,23 +116,22 @@ def test_a_failed_sync_voids_the_catching_up_that_is_under_way(server, relay_syn
 
 
 def test_a_damaged_mark_counts_as_forgotten(server):
-    (server.directory / unsynced_mark.FILE).write_bytes(b"\0\0")
+    (server.directory / module.FILE.name).write_bytes(b"\0\0")
     assert forgets(server, "first")
 
 
 def test_the_relay_log_is_synced_unless_nothing_has_arrived(server, relay_syncs, monkeypatch):
     monkeypatch.setattr(module, "SYNC_SECONDS", 5.0)
-    monkeypatch.setattr(module, "rest", lambda _: asyncio.sleep(0))
     seen, counts = [a_replica(received=f"A:1-{n}") if n else None for n in (1, 1, 2, 2, 0, 0, 2)], []
     seen.append(seen[-1])  # an observation that is not renewed proves nothing
-
-    def observation():
+    begun(server)
+    context = SimpleNamespace(directory=server.directory)
+    watch = module.RelayLogWatch(context, mysqld := a_mysqld(context))
+    for observation in seen:
+        mysqld.last_probe = ProbeResult(1, observation)
+        asyncio.run(watch.check())
         counts.append(len(relay_syncs))
-        return seen.pop(0)
-
-    with pytest.raises(IndexError):
-        asyncio.run(begun(server).keep_synced(observation))
-    assert counts == [0, 1, 1, 2, 2, 3, 4, 5, 6]
+    assert counts == [1, 1, 2, 2, 3, 4, 5, 6]
 
 
 def test_a_sandbox_names_its_boots(monkeypatch):

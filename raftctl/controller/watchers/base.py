@@ -1,0 +1,108 @@
+"""The base of all that a controller watches on its mysqld.
+
+To watch something new, derive a class from `Watcher`, and name it in `WATCHERS` (`controller/mysqld/reconciler.py`).
+`corruption.py` is a short example, with a timer, a connection, a state file and a part in the report."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Protocol, TypeVar
+
+from raftctl.cluster.facts import MemberReport
+from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.process.tasks import Periodic
+from raftctl.errors import MySQLError
+from raftctl.member_files.state_file import StateFile
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.mysql.group.plugin import never_wait
+from raftctl.mysql.observe.files import ServerFiles
+from raftctl.planner.lease import Lease
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+
+T = TypeVar("T")
+W = TypeVar("W", bound="Watcher")
+
+
+class Mysqld(Protocol):
+    """What a watcher may use of `MysqldReconciler`."""
+
+    confirmed: bool
+    lease: Lease
+    memory: Memory
+    last_probe: ProbeResult
+
+    @property
+    def files(self) -> ServerFiles | None: ...
+    @property
+    def may_be_writable(self) -> bool: ...
+    @property
+    def takes_clients(self) -> bool: ...
+    def poke(self) -> None: ...
+    def watcher(self, kind: type[W]) -> W: ...
+
+
+class Watcher(Periodic):
+    """Each has a task of its own, so neither a probe nor fencing waits for `check`.
+
+    But `add_facts` and `decided` run with every probe, also during a failover. They must not wait for anything."""
+
+    def __init__(self, context: MysqldContext, mysqld: Mysqld) -> None:
+        super().__init__()
+        self._context = context
+        self._mysqld = mysqld
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix=type(self).__name__)  # it starts at its first use
+        self.set_up()
+
+    def set_up(self) -> None:
+        """Create the attributes, and load the state file. The other watchers may not exist yet."""
+
+    def add_facts(self, known: Circumstances, _probe: ProbeResult, /) -> Circumstances:
+        """Add the findings for the planner and this member's report. `self._mysqld.poke()` has them fetched now."""
+        return known
+
+    def decided(self) -> None:
+        """React to the last probe, which is now in `_report`."""
+
+    @property
+    def _report(self) -> MemberReport:
+        return self._mysqld.memory.report
+
+    async def _in_thread(self, work: Callable[..., T], *arguments: object) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
+
+    async def _save(self, file: StateFile[T], value: T) -> bool:
+        return await asyncio.to_thread(file.try_save, self._context.directory, value)
+
+
+@dataclasses.dataclass
+class Session:
+    """A watcher's way into its mysqld, for one thread at a time. The methods block, and raise MySQLError."""
+
+    context: MysqldContext
+    connect_timeout: float = 2.0
+    timeout: float = 2.0
+    dial: Callable[..., Connection] = connect
+    on_connect: Callable[[Connection], None] = lambda _: None
+    _conn: Connection | None = None
+
+    def open(self) -> Connection:
+        """Return the lasting connection. If it has ended, make another one and pass it to `on_connect`."""
+        if self._conn is None or self._conn.has_hung_up():
+            self._conn = self.another()
+            try:
+                self.on_connect(self._conn)
+            except MySQLError:
+                self._conn.close()
+                raise
+        return self._conn
+
+    def another(self) -> Connection:
+        """Return a further connection, which the caller closes."""
+        endpoint = dataclasses.replace(self.context.endpoint, program=WATCHER)
+        conn = self.dial(endpoint, connect_timeout=self.connect_timeout, timeout=self.timeout)
+        never_wait(conn)
+        return conn
