@@ -1,4 +1,4 @@
-"""Send questions to other controllers, and match each answer to its question."""
+"""Ask the leader or another member over the Raft connections, and handle the messages that arrive there."""
 
 from __future__ import annotations
 
@@ -6,15 +6,20 @@ import asyncio
 import contextlib
 import dataclasses
 import itertools
+import logging
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, Generic, TypeVar
 
+import msgspec
+
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList
 from raftctl.controller.coordination import messages
+from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.known_members import KnownMembers, MemberList
 from raftctl.controller.coordination.messages import (
     Ask,
     AskMember,
@@ -31,12 +36,17 @@ from raftctl.controller.coordination.messages import (
     no_quorum,
     outcome_unknown,
 )
+from raftctl.controller.coordination.reporting import Reporter
+from raftctl.controller.process.tasks import in_background
 from raftctl.errors import MySQLError
+from raftctl.planner.reports import awaits_last_writes
 from raftctl.raftnode.raft_node import RaftNode
 
 Result = TypeVar("Result")
 
 ANSWER_SECONDS: Final = 5.0
+
+logger = logging.getLogger(__name__)
 
 
 class Calls(Generic[Result]):
@@ -72,9 +82,6 @@ class Calls(Generic[Result]):
         for asked, future in self._waiting.values():
             if asked == peer and not future.done():
                 future.set_result(None)
-
-
-# Send this controller's requests to the Raft leader, and wait for its answers.
 
 
 @dataclasses.dataclass(kw_only=True)
@@ -116,21 +123,18 @@ class LeaderRequests:
         self._calls.answered(peer, answer.request_id, answer.result)
 
 
-# Send questions and answers between controllers, over the Raft connections.
-
-
 @dataclasses.dataclass(kw_only=True)
 class MemberQuestions:
     """Asks other members, and answers their questions.
 
-    Four callbacks give the answers: `holdings` returns the GTIDs of this host's mysqld or raises MySQLError, `fence`
-    fences the old primary, `facts` returns the content of `GET /v1/member`, and `events` is `EventKeeper.answer`.
-    `switchover` is `SwitchoverHook.serve`."""
+    Callbacks give the answers: `holdings` returns the GTIDs of this host's mysqld or raises MySQLError, `fence`
+    fences the old primary, `facts` returns the content of `GET /v1/member`.
+    `events` is `ScheduledEventsWatch.answer`, and `switchover` is `SwitchoverHook.serve`."""
 
     send: Callable[[str, bytes], bool]
-    holdings: Callable[[str, bool], Awaitable[GTIDSet]]
     fence: Callable[[int], Awaitable[tuple[str, bool]]]
     facts: Callable[[], MemberFacts]
+    holdings: Callable[[str, bool], Awaitable[GTIDSet]] | None = None
     events: Callable[[], EventList | None] = lambda: None
     switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
 
@@ -178,6 +182,8 @@ class MemberQuestions:
         """Answer the question of `member`. Never raises."""
         match ask.question:
             case Holdings(for_clone):
+                if self.holdings is None:
+                    return MemberAnswer(ask.request_id, done=False, text="a witness has no mysqld")
                 try:
                     return MemberAnswer(ask.request_id, done=True, held=await self.holdings(member, for_clone))
                 except MySQLError as error:
@@ -191,3 +197,57 @@ class MemberQuestions:
                 if events:
                     return MemberAnswer(ask.request_id, done=True, events=self.events())
                 return MemberAnswer(ask.request_id, done=True, facts=self.facts())
+
+
+@dataclasses.dataclass(kw_only=True)
+class Dispatcher:
+    """Passes each message from another controller to the part that handles it."""
+
+    me: str
+    raft: RaftNode
+    log: ClusterLog
+    known: KnownMembers
+    reporter: Reporter
+    requests: LeaderRequests
+    questions: MemberQuestions
+    poke: Callable[[], None]  # probes this host's mysqld now
+
+    def received(self, peer: str, body: bytes) -> None:
+        if peer in self.known.guests:
+            return  # it may be a removed host
+        try:
+            message = messages.decode(body)
+        except (msgspec.DecodeError, ValueError) as error:
+            logger.warning("cannot read a message from %s: %s", peer, error)
+            return
+        match message:
+            case messages.ReportMessage(report, member_list):
+                self.reporter.heard(peer, report)
+                if awaits_last_writes(self.log.state, self.me, report):
+                    self.poke()  # report at once when the old primary's last writes have arrived
+                newest = self.known.newest
+                if member_list < newest.number:
+                    newer = messages.MemberListMessage(newest.number, newest.members)
+                    self.raft.send_app(peer, messages.encode(newer))
+            case messages.MemberListMessage(number, members):
+                status = self.raft.status()
+                if status.leader not in (self.me, *status.connected):  # a leader's log would provide the members
+                    self.known.use(MemberList(number, members))
+            case messages.LeaseGrant():
+                if peer == self.raft.status().leader:
+                    self.reporter.granted(message)
+            case messages.Ask() | messages.AskMember():
+                in_background(self._answer(peer, message))
+            case messages.LeaderAnswer():
+                self.requests.answered(peer, message)
+            case messages.MemberAnswer():
+                self.questions.answered(peer, message.request_id, message)
+
+    async def _answer(self, peer: str, ask: messages.Ask | messages.AskMember) -> None:
+        if isinstance(ask, messages.Ask):
+            answer: messages.MemberMessage = messages.LeaderAnswer(
+                ask.request_id, await self.requests.serve(peer, ask.request)
+            )
+        else:
+            answer = await self.questions.serve(peer, ask)
+        self.raft.send_app(peer, messages.encode(answer))

@@ -12,9 +12,9 @@ import pytest
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.mysqld.clone_watch import CloneWatch
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
+from raftctl.controller.mysqld.rebuilder import CloneWatch
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
@@ -54,8 +54,10 @@ def a_new_controller(
         members=dict,
         password=unused,
         held_by=unused,
+        events_of=unused,
+        ask_leader=unused,
     )
-    return ActionExecutor(context, authorities=unused, spare=list, cloning=cloning, kill=kill)
+    return ActionExecutor(context, authorities=unused, unsynced=unused, spare=list, cloning=cloning, kill=kill)
 
 
 @pytest.mark.parametrize(
