@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 from raftctl.errors import HostError
 from raftctl.hosts import hook_process
-from raftctl.hosts.systemd import run_here
+from raftctl.hosts.services import run_here
 
 RUN_DIRECTORY: Final = Path("/run/raftctl-hooks")  # in memory: a full disk is a reason for a failover
 SPARE_SECONDS: Final = 10.0  # beyond a hook's deadline, to start and to kill it

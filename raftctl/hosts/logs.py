@@ -16,7 +16,7 @@ import msgspec
 
 from raftctl.errors import HostError
 from raftctl.hosts.reach import located, reach
-from raftctl.hosts.systemd import CONTROLLER_UNIT, WATCHDOG_UNIT
+from raftctl.hosts.services import CONTROLLER_UNIT, WATCHDOG_UNIT
 from raftctl.inventory.model import InventoryHost
 
 CALL_SECONDS: Final = 30.0

@@ -9,9 +9,7 @@ from pathlib import Path
 from raftctl.hosts.base import Host
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.locate import NotLocated, locate
-from raftctl.hosts.services import ServiceManager
-from raftctl.hosts.supervised import SupervisorServices
-from raftctl.hosts.systemd import SystemdServices
+from raftctl.hosts.services import ServiceManager, SupervisorServices, SystemdServices
 from raftctl.inventory.model import ConnectionType, InventoryHost
 
 

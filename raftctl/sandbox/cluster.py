@@ -187,7 +187,7 @@ def open_sandbox(directory: Path) -> AnySandbox:
 def _sandbox(directory: Path, layout: Layout) -> AnySandbox:
     if not layout.image:
         return Sandbox(directory, layout)
-    from raftctl.sandbox.container_cluster import ContainerSandbox
+    from raftctl.sandbox.containers import ContainerSandbox
 
     return ContainerSandbox(directory, layout)
 

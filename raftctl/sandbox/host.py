@@ -22,8 +22,7 @@ from typing import Any
 import raftctl.sandbox.supervisor
 from raftctl.hosts.boot import SANDBOX_BOOT
 from raftctl.hosts.held_process import HeldProcess
-from raftctl.hosts.services import Unit, pause
-from raftctl.hosts.supervised import SupervisorServices
+from raftctl.hosts.services import SupervisorServices, Unit, pause
 
 _MARK = "RAFTCTL_SANDBOX_HOST"
 _STOPPED, _ENDED = ("T", "t"), ("Z", "X")  # states in proc(5)

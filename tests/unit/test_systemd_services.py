@@ -13,8 +13,7 @@ import pytest
 
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
-from raftctl.hosts.services import Unit
-from raftctl.hosts.systemd import SystemdServices, run_here
+from raftctl.hosts.services import SystemdServices, Unit, run_here
 
 
 class Recorded:
@@ -88,7 +87,7 @@ def test_an_invalid_process_id_is_an_error() -> None:
 NO_ROOM = """
 import resource
 from raftctl.errors import HostError
-from raftctl.hosts.systemd import THREADS_MAX, run_here
+from raftctl.hosts.services import THREADS_MAX, run_here
 
 used = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
 resource.setrlimit(resource.RLIMIT_AS, (used + (1 << 20), resource.RLIM_INFINITY))

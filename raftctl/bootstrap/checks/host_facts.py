@@ -12,7 +12,6 @@ from typing import Final
 import msgspec
 
 from raftctl.bootstrap.checks.hook_programs import HookProgram, inspect_hooks
-from raftctl.bootstrap.checks.own_address import is_loopback_only, own_addresses
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.checks.service import ServiceFacts, read_service
 from raftctl.bootstrap.checks.startup import Startup, read_startup
@@ -35,6 +34,7 @@ from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.observe.server_facts import ServerFacts, missing_privileges, mysql_facts, optional_privileges
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.existing_setup import RunState, read_state
+from raftctl.mysql.requirements.access import is_loopback_only
 from raftctl.secret import Secret
 
 GATHER_SECONDS = 120.0
@@ -59,6 +59,27 @@ def has_tcp_diag():
         return False
 spaces = [space(path) for path in sys.argv[1:]]
 print(json.dumps({"has_tcp_diag": has_tcp_diag(), "time": time.time(), "spaces": spaces}))
+"""
+
+
+# Connecting a UDP socket sends nothing: the kernel only chooses the source address. If the destination is an address of
+# this host, the source is the same address.
+_FIND: Final = """import ipaddress, json, socket, sys
+def own(destination):
+    try:
+        ways = socket.getaddrinfo(destination, 9, type=socket.SOCK_DGRAM)
+    except OSError:
+        return
+    for family, kind, _, _, where in ways:
+        try:
+            with socket.socket(family, kind) as probe:
+                probe.connect(where)
+                found = ipaddress.ip_address(probe.getsockname()[0].partition("%")[0])
+        except OSError:
+            continue
+        if not found.is_loopback and not found.is_link_local:
+            yield str(found)
+print(json.dumps(next(filter(None, (list(dict.fromkeys(own(way))) for way in sys.argv[1:])), [])))
 """
 
 
@@ -306,3 +327,17 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
 def _plain(error: RaftctlError, host: InventoryHost) -> str:
     """Remove the host's name from the error message: `Finding.host` already shows it."""
     return str(error).removeprefix(f"{host.name}: ")
+
+
+# Find a host's own addresses, for a mysqld that listens only on loopback. Bootstrap adds these addresses to
+# bind_address, so that other members can reach mysqld. The inventory's address usually works. But a host behind NAT
+# does not own that address, and a host may resolve its own name to loopback (127.0.1.1 on Debian). In these cases, use
+# the address from which the host connects to the other members.
+
+
+def own_addresses(machine: Host, member: str, others: Sequence[str]) -> tuple[str, ...]:
+    """Return the addresses of this host that other members can connect to.
+
+    `member` is the host's address in the inventory, `others` are those of the other members. Returns nothing if the
+    host has no network. Raises HostError."""
+    return run_python(machine, _FIND, [member, *others], tuple[str, ...])

@@ -13,7 +13,7 @@ from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.install import units
 from raftctl.hosts.base import Host
 from raftctl.hosts.locate import UNIT_HINT
-from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY
+from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY
 from raftctl.inventory.model import InventoryHost
 
 _ADMIN_PORT: Final = "33062"

@@ -8,10 +8,10 @@ import zlib
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
-from raftctl.bootstrap.checks.own_address import is_loopback_only
 from raftctl.bootstrap.checks.startup import Startup
 from raftctl.errors import RefusedError
 from raftctl.mysql.option_files import Option, quoted
+from raftctl.mysql.requirements.access import is_loopback_only
 from raftctl.mysql.server_config import Setting, render
 
 FILE_NAME: Final = "zz-raftctl.cnf"  # mysqld reads the files of a directory in alphabetical order; the last value wins

@@ -15,7 +15,7 @@ from raftctl.bootstrap.install import mysqld_options, runtime, units
 from raftctl.bootstrap.install.runtime import TargetPython
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach
-from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
+from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.model import PYTHON, InventoryHost
 from raftctl.member_files.layout import HostLayout
 

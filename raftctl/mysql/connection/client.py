@@ -11,6 +11,7 @@ import select
 import socket
 import ssl
 import struct
+import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -20,7 +21,6 @@ from typing import Any, Final
 from raftctl.cluster.names import join_address
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.connection import session_settings
-from raftctl.mysql.connection.driver import pymysql
 from raftctl.mysql.connection.errors import (
     KIND_BY_CODE,
     UNKNOWN_SYSTEM_VARIABLE,
@@ -46,6 +46,17 @@ _SERVER_LOST = 2013  # CR_SERVER_LOST
 _CREDENTIALS = struct.Struct("3i")  # ucred: process, user, group
 
 _PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
+
+_HEAVY = "cryptography"
+
+if _HEAVY in sys.modules:
+    import pymysql
+else:
+    sys.modules[_HEAVY] = None  # type: ignore[assignment]  # makes the import fail; PyMySQL handles that
+    try:
+        import pymysql
+    finally:
+        del sys.modules[_HEAVY]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -390,3 +401,8 @@ def _spans(text: str, secret: Secret) -> Iterator[tuple[int, int]]:
 
 def _pattern(piece: str) -> str:
     return "".join(re.escape(char) if char.isascii() else f"[{char}?]" for char in piece)
+
+
+# PyMySQL without `cryptography`, which would cost every process 10 MB of memory. PyMySQL needs it only to send
+# passwords over plain TCP. raftctl uses unix sockets and TLS (`client.connect`), where passwords need no extra
+# encryption. Other modules can import `cryptography` as usual.

@@ -9,19 +9,27 @@ from __future__ import annotations
 
 import contextlib
 import enum
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.connection.errors import ConnectionLost, NotVerified
+from raftctl.mysql.accounts import changing_accounts
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, NotVerified
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
 from raftctl.mysql.fencing import end_client_sessions
+from raftctl.mysql.option_files import read_options
 from raftctl.mysql.replication.replica import Source, end_replication
+from raftctl.secret import Secret
 
 _RESTART_FAILED = 3707  # ER_RESTART_SERVER_FAILED: cloned, but nothing restarts mysqld
 _XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account without XA_RECOVER_ADMIN
 _STATEMENT_SECONDS = 5.0
 DROP_DATA = "DROP DATA"  # the first stage
+
+FILE: Final = Path("/etc/mysql/debian.cnf")
+USER: Final = "debian-sys-maint"
 
 
 class AfterClone(enum.Enum):
@@ -173,3 +181,31 @@ def is_cloning(conn: Connection) -> bool:
     A CLONE continues after the session that started it has ended. The plugin must be loaded."""
     progress = clone_progress(conn)
     return progress is not None and progress.state == "In Progress"
+
+
+# Keep the account with which Debian's and Ubuntu's packages rotate logs and upgrade MySQL. Its password is different on
+# every host, and a CLONE replaces it with the donor's.
+
+
+def restore_password(conn: Connection, file: Path = FILE) -> bool:
+    """Give the account this host's password again, if a CLONE has replaced it. Return whether it was changed.
+
+    Raises MySQLError."""
+    try:
+        data = file.read_bytes()
+    except OSError:
+        return False
+    options = read_options("", {"client"}, read={"": data}.get, list_directory=lambda _: ())
+    login = {option.name: option.value for option in options}
+    if login.get("user") != USER or not login.get("password") or not last_clone(conn):
+        return False
+    if not conn.scalar("SELECT COUNT(*) FROM mysql.user WHERE user = %s AND host = 'localhost'", (USER,)):
+        return False
+    password = Secret(login["password"])
+    try:
+        connect(replace(conn.endpoint, user=USER, password=password, program="")).close()
+    except AccessDenied:
+        with changing_accounts(conn) as change:
+            change.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (USER, password))
+        return True
+    return False

@@ -11,9 +11,11 @@ from typing import Final
 
 from raftctl.cluster.fitness import Violated
 from raftctl.cluster.state import Engine
-from raftctl.mysql.requirements import access, data, equal, replication, server, settings
-from raftctl.mysql.requirements.row import Others, Requirement, Section, Seen, Server, Violation
-from raftctl.mysql.server_config import When
+from raftctl.mysql.connection.version import MINIMUM
+from raftctl.mysql.profile import profile_for
+from raftctl.mysql.requirements import access, data, equal, replication, server
+from raftctl.mysql.requirements.row import REPAIR, RUN_BOOTSTRAP, Others, Requirement, Section, Seen, Server, Violation
+from raftctl.mysql.server_config import Setting, When, member_settings
 
 UNFIT: Final = frozenset(
     {
@@ -22,11 +24,30 @@ UNFIT: Final = frozenset(
     }
 )
 
+CAN_WAIT: Final = (When.RESTART_LATER, When.RESTART_REPLICA)  # the cluster works until mysqld's next start
+RESTART: Final = "restart mysqld: its option file has the right value"
+
+# Other rows judge the first two. For the rest, every running value can be right: the controller switches them.
+_NO_ROW: Final = frozenset(
+    {
+        "server_id",
+        "plugin_load_add",
+        "read_only",
+        "rpl_semi_sync_source_enabled",
+        "rpl_semi_sync_replica_enabled",
+        "group_replication_start_on_boot",
+    }
+)
+_DIFFER_BY_MEMBER: Final = frozenset({"report_host", "report_port"})
+# read_only = OFF also turns super_read_only off.
+_ALSO_SWITCHED_BY: Final = {"super_read_only": "read_only"}
+_WORDS: Final = {"1": "ON", "0": "OFF"}
+
 
 @functools.cache
 def sections(engine: Engine) -> tuple[Section, ...]:
     """Return the rows that apply to an engine, by subject."""
-    every = (server.ROWS, access.ROWS, replication.ROWS, data.ROWS, equal.ROWS, settings.rows(engine))
+    every = (server.ROWS, access.ROWS, replication.ROWS, data.ROWS, equal.ROWS, rows(engine))
     return tuple(Section(one.title, [row for row in one.rows if row.engine in (None, engine)]) for one in every)
 
 
@@ -83,3 +104,69 @@ def described(violation: Violation) -> Violated:
 
 def judge_running(server: Server, others: Others) -> tuple[Violated, ...]:
     return tuple(map(described, violations(server, others, only=is_watched)))
+
+
+# The rows that bootstrap repairs with a setting. `server_config.py` and the engine's profile define them.
+
+
+def rows(engine: Engine) -> Section:
+    every = member_settings(
+        version=MINIMUM,
+        server_id=1,
+        report_host="",
+        report_port=0,
+        admin_port=0,
+        engine_options=profile_for(engine).options,
+    )
+    last = {setting.variable: setting for setting in every if setting.variable not in _NO_ROW | _DIFFER_BY_MEMBER}
+    needed = [setting for setting in last.values() if setting.accepts or not setting.is_default]
+    return Section("Settings that bootstrap repairs", [_row(setting) for setting in needed])
+
+
+def _row(setting: Setting) -> Requirement:
+    return Requirement(
+        name=setting.variable,
+        check="settings",
+        consequence=REPAIR,
+        violated_if=setting.accepts.refuses if setting.accepts else f"not `{_expected(setting)}`",
+        why=f"so that {setting.why}",
+        fix=RUN_BOOTSTRAP,
+        judge=functools.partial(_judge, setting),
+        when=setting.when,
+    )
+
+
+def _judge(setting: Setting, server: Server, _: Others) -> Seen | None:
+    name = setting.variable
+    if name not in server.facts.variables and (setting.accepts or setting.name != name):
+        return None  # this version or distribution does not have it
+    if name.startswith("performance_schema_") and server.value("performance_schema") == "OFF":
+        return None  # then all sizes read 0
+    actual, expected = server.value(name), _expected(setting)
+    if setting.when is When.NEXT_START:
+        if name not in server.options and not _shows_start_value(name, server):
+            return None
+        actual = server.options.get(name, actual)
+    if setting.accepts(actual) if setting.accepts else _is_same(actual, expected):
+        return None
+    is_pending = setting.when in CAN_WAIT and _is_same(server.options.get(name, ""), expected)
+    return Seen(f"{name} is {actual or 'not set'}, but must be {expected}", RESTART if is_pending else RUN_BOOTSTRAP)
+
+
+def _shows_start_value(name: str, server: Server) -> bool:
+    """Whether the running value says what mysqld will start with."""
+    if server.facts.group is not None:
+        return False  # a running group is adopted without a restart
+    if name == "super_read_only" and server.is_in_use:
+        return False
+    return not {name, _ALSO_SWITCHED_BY.get(name)} & server.facts.dynamic
+
+
+def _expected(setting: Setting) -> str:
+    return "ON" if setting.name == "log_bin" else setting.value  # the variable is a switch, the option a file name
+
+
+def _is_same(actual: str, expected: str) -> bool:
+    if expected in _WORDS.values():
+        return _WORDS.get(actual, actual.upper()) == expected
+    return actual.upper() == expected.upper()

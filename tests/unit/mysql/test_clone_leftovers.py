@@ -2,8 +2,8 @@
 
 import os
 
+from raftctl.mysql.data_directory import remove_stale
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.mysql.replication.clone_leftovers import remove_stale
 
 
 def test_a_saved_file_goes_only_if_mysql_could_not_start_with_it(tmp_path):

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.mysql.data_directory import FILE, remove_unsafe
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.mysql.persisted import FILE, remove_unsafe
 
 VALUE = {"Value": "OFF", "Metadata": {"User": "jürgen", "Host": "", "Timestamp": 1700000000000000}}
 
