@@ -11,7 +11,6 @@ import select
 import signal
 import socket
 import struct
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,6 +20,7 @@ from typing import Final
 from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.socket_owner import require_mysqld
+from raftctl.waiting import wait_until
 
 KILL_SECONDS: Final = 5.0
 QUERY_SECONDS: Final = 0.5
@@ -94,10 +94,7 @@ class HeldProcess:
 
     def _ends_within(self, seconds: float) -> bool:
         if not self._is_pidfd:
-            deadline = time.monotonic() + seconds
-            while not self._is_gone() and time.monotonic() < deadline:
-                time.sleep(_EXIT_POLL_SECONDS)
-            return self._is_gone()
+            return wait_until(self._is_gone, timeout=seconds, every=_EXIT_POLL_SECONDS)
         end = select.poll()
         end.register(self._descriptor, select.POLLIN)
         return bool(end.poll(seconds * 1000))
@@ -172,11 +169,9 @@ class MysqldKiller:
         if pid is not None and self._main_pid() not in (pid, None):
             return  # it has ended, and its service has started another one
         self.services.kill(Unit.MYSQLD, timeout=self.timeout)
-        deadline = time.monotonic() + self.timeout
-        while self.runs():  # the service manager reports success even if it had nothing to kill
-            if time.monotonic() >= deadline:
-                raise HostError("mysqld still listens, and its process is unknown; if you started it by hand, kill it")
-            time.sleep(POLL_SECONDS)
+        # The service manager reports success even if it had nothing to kill.
+        if not wait_until(lambda: not self.runs(), timeout=self.timeout, every=POLL_SECONDS):
+            raise HostError("mysqld still listens, and its process is unknown; if you started it by hand, kill it")
 
     def _main_pid(self) -> int | None:
         try:

@@ -10,11 +10,11 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import fcntl
+import functools
 import json
 import math
 import os
 import sys
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from raftctl.errors import HostError
 from raftctl.hosts import hook_process
 from raftctl.hosts.services import run_here
+from raftctl.waiting import retry
 
 RUN_DIRECTORY: Final = Path("/run/raftctl-hooks")  # in memory: a full disk is a reason for a failover
 SPARE_SECONDS: Final = 10.0  # beyond a hook's deadline, to start and to kill it
@@ -78,7 +79,9 @@ class HookLauncher:
         path = self.directory / name
         result = self.directory / (name + hook_process.RESULT_SUFFIX)
         try:
-            _wait_until_unlocked(path, time.monotonic() + seconds)
+            with path.open("rb") as request, contextlib.suppress(BlockingIOError):  # it is locked while the hook runs
+                lock = functools.partial(fcntl.flock, request, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                retry(lock, BlockingIOError, timeout=seconds, every=_POLL_SECONDS)
             return Outcome(**json.loads(result.read_bytes()))
         except (OSError, ValueError):
             return None
@@ -98,14 +101,3 @@ class HookLauncher:
             *(f"--property={one}" for one in (*_UNIT_PROPERTIES, limit)),
             *command,
         ]
-
-
-def _wait_until_unlocked(path: Path, deadline: float) -> None:
-    with path.open("rb") as file:
-        while time.monotonic() < deadline:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                time.sleep(_POLL_SECONDS)
-            else:
-                return

@@ -13,13 +13,14 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
+from raftctl.waiting import Deadline
 
 # Not /etc/systemd/system: `systemctl mask --runtime` has no effect on units there.
 UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
@@ -28,6 +29,7 @@ WATCHDOG_UNIT: Final = "raftctl-watchdog.service"
 MYSQLD_UNIT: Final = "mysql.service"
 THREADS_MAX: Final = 32  # threads that wait for programs at the same time
 _POLL_SECONDS: Final = 0.02
+SANDBOX_POLL_SECONDS: Final = 0.01
 _threads = threading.BoundedSemaphore(THREADS_MAX)
 
 # For when systemd does not answer: kill the processes of the unit's cgroup (version 2, then 1).
@@ -43,18 +45,6 @@ Run = Callable[[Sequence[str], float], CommandResult]
 
 START_SECONDS: Final = 30.0  # time for a new process to answer for the first time
 START_SECONDS_MAX: Final = 600.0  # a busy host may need more than START_SECONDS
-
-
-def remaining(deadline: float) -> float:
-    """Return the seconds until `deadline`. Never 0, because 0 makes a socket non-blocking."""
-    return max(0.001, deadline - time.monotonic())
-
-
-def pause(deadline: float, complaint: str, *, hint: str = "", seconds: float = 0.01) -> None:
-    """Sleep between two checks of a condition. Raises HostError if `deadline` has passed."""
-    if time.monotonic() >= deadline:
-        raise HostError(complaint, hint=hint)
-    time.sleep(seconds)
 
 
 class Unit(enum.StrEnum):
@@ -159,13 +149,13 @@ class SystemdServices:
         self._systemctl(timeout, "restart", self._names[unit])
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         try:
             pid = self.main_pid(unit, timeout=timeout / 2)
             if pid is None:
                 return
             name = signal.Signals(signal_number).name
-            self._systemctl(remaining(deadline), "kill", f"--signal={name}", self._names[unit])
+            self._systemctl(deadline.left, "kill", f"--signal={name}", self._names[unit])
         except HostError:
             if signal_number != signal.SIGKILL:
                 raise
@@ -173,8 +163,8 @@ class SystemdServices:
             return
         if signal_number != signal.SIGKILL:
             return
-        while self.main_pid(unit, timeout=remaining(deadline)) == pid:
-            pause(deadline, f"{unit} still runs after SIGKILL", seconds=_POLL_SECONDS)
+        if all(self.main_pid(unit, timeout=deadline.left) == pid for _ in deadline.tries(_POLL_SECONDS)):
+            raise HostError(f"{unit} still runs after SIGKILL")
 
     def is_active(self, unit: Unit, *, timeout: float) -> bool:
         return self.main_pid(unit, timeout=timeout) is not None
@@ -192,8 +182,8 @@ class SystemdServices:
     def unmask(self, unit: Unit, *, timeout: float) -> None:
         self._systemctl(timeout, "unmask", "--runtime", self._names[unit])
 
-    def _kill_without_systemd(self, unit: Unit, deadline: float) -> None:
-        outcome = self._run(["sh", "-c", _KILL_CGROUP, "sh", self._names[unit]], remaining(deadline))
+    def _kill_without_systemd(self, unit: Unit, deadline: Deadline) -> None:
+        outcome = self._run(["sh", "-c", _KILL_CGROUP, "sh", self._names[unit]], deadline.left)
         if outcome.status != 0:
             raise HostError(f"cannot kill {unit}: systemctl failed, and no process was found in the unit's cgroup")
 
@@ -216,14 +206,14 @@ class SupervisorServices:
         self._socket_path = socket_path
 
     def start(self, unit: Unit, *, timeout: float) -> None:
-        self._ask(time.monotonic() + timeout, "start", unit)
+        self._ask(Deadline(timeout), "start", unit)
 
     def stop(self, unit: Unit, *, timeout: float) -> None:
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         self._ask(deadline, "stop", unit)
         # Wait for the stop command too, as systemd does. Otherwise it could stop a unit that was started again.
-        while (status := self._status(deadline, unit))["active"] or status["stopping"]:
-            pause(deadline, f"{unit} did not stop in time")
+        if all(status["active"] or status["stopping"] for status in self._watch(deadline, unit)):
+            raise HostError(f"{unit} did not stop in time")
 
     def restart(self, unit: Unit, *, timeout: float) -> None:
         try:
@@ -234,39 +224,42 @@ class SupervisorServices:
         self.start(unit, timeout=timeout / 2)
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         pid = self._ask(deadline, "signal", unit, signal=int(signal_number))["before"]["pid"]
         if pid is None or signal_number != signal.SIGKILL:
             return
-        while self._status(deadline, unit)["pid"] == pid:
-            pause(deadline, f"{unit} did not end after SIGKILL in time")
+        if all(status["pid"] == pid for status in self._watch(deadline, unit)):
+            raise HostError(f"{unit} did not end after SIGKILL in time")
 
     def is_active(self, unit: Unit, *, timeout: float) -> bool:
-        return bool(self._status(time.monotonic() + timeout, unit)["active"])
+        return bool(self._status(Deadline(timeout), unit)["active"])
 
     def main_pid(self, unit: Unit, *, timeout: float) -> int | None:
-        pid: int | None = self._status(time.monotonic() + timeout, unit)["pid"]
+        pid: int | None = self._status(Deadline(timeout), unit)["pid"]
         return pid
 
     def is_configured(self, unit: Unit, *, timeout: float) -> bool:
         """Whether the unit's `condition` file exists. Without that file, the unit does not start."""
-        return bool(self._status(time.monotonic() + timeout, unit)["configured"])
+        return bool(self._status(Deadline(timeout), unit)["configured"])
 
     def mask(self, unit: Unit, *, timeout: float) -> None:
-        self._ask(time.monotonic() + timeout, "mask", unit)
+        self._ask(Deadline(timeout), "mask", unit)
 
     def unmask(self, unit: Unit, *, timeout: float) -> None:
-        self._ask(time.monotonic() + timeout, "unmask", unit)
+        self._ask(Deadline(timeout), "unmask", unit)
 
-    def _status(self, deadline: float, unit: Unit) -> dict[str, Any]:
+    def _status(self, deadline: Deadline, unit: Unit) -> dict[str, Any]:
         status: dict[str, Any] = self._ask(deadline, "status", unit)["status"]
         return status
 
-    def _ask(self, deadline: float, op: str, unit: Unit, **arguments: object) -> dict[str, Any]:
+    def _watch(self, deadline: Deadline, unit: Unit) -> Iterator[dict[str, Any]]:
+        return (self._status(deadline, unit) for _ in deadline.tries(SANDBOX_POLL_SECONDS))
+
+    def _ask(self, deadline: Deadline, op: str, unit: Unit, **arguments: object) -> dict[str, Any]:
         request = json.dumps({"op": op, "unit": unit} | arguments).encode() + b"\n"
         try:
             with socket.socket(socket.AF_UNIX) as connection:
-                connection.settimeout(remaining(deadline))
+                connection.settimeout(deadline.left)
                 connection.connect(str(self._socket_path))
                 connection.sendall(request)
                 with connection.makefile("rb") as stream:
@@ -333,3 +326,15 @@ class UnitRestarter:
         if pid != self._newcomer:
             self._newcomer, self._since = pid, self._clock()
         return self._clock() - self._since >= self._patience
+
+
+def remaining(deadline: float) -> float:
+    """Return the seconds until `deadline`. Never 0, because 0 makes a socket non-blocking."""
+    return max(0.001, deadline - time.monotonic())
+
+
+def pause(deadline: float, complaint: str, *, hint: str = "", seconds: float = 0.01) -> None:
+    """Sleep between two checks of a condition. Raises HostError if `deadline` has passed."""
+    if time.monotonic() >= deadline:
+        raise HostError(complaint, hint=hint)
+    time.sleep(seconds)

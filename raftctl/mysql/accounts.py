@@ -374,8 +374,8 @@ def _unlogged(conn: Connection) -> Iterator[None]:
 
     Also set lock_wait_timeout below the connection's timeout. Otherwise a statement that waits for a backup lock could
     still run after raftctl has given up on it."""
-    lock_wait_s = max(int(conn.timeout) - 1, 1)
-    conn.execute("SET SESSION sql_log_bin = 0, SESSION lock_wait_timeout = %s", (lock_wait_s,))
+    lock_wait_seconds = max(int(conn.timeout) - 1, 1)
+    conn.execute("SET SESSION sql_log_bin = 0, SESSION lock_wait_timeout = %s", (lock_wait_seconds,))
     try:
         yield
     finally:

@@ -10,7 +10,6 @@ While commits wait for a replica's acknowledgement:
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Iterator
 
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, REPLICATION_USERS_LIKE
@@ -18,6 +17,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified
 from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.connection.sessions import kill
+from raftctl.waiting import Deadline
 
 # Replicas are excluded by account, because they look like clients until their dump starts.
 _CLIENTS = """
@@ -28,7 +28,7 @@ WHERE USER NOT IN ('system user', 'event_scheduler', 'unauthenticated user', %s,
 _WAITING_COMMITS = """
 SELECT VARIABLE_VALUE FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_wait_sessions'
 """
-_LOCK_WAIT_S = 1
+_LOCK_WAIT_SECONDS = 1
 
 
 def is_read_only(conn: Connection, *, timeout: float) -> bool:
@@ -56,11 +56,11 @@ def end_client_sessions(conn: Connection, *, timeout: float) -> int:
     Sessions of controllers and replicas are not killed, nor are MySQL's internal threads. A killed session
     that waits for an acknowledgement remains in the server without its client. The next call counts it again.
     Raises NotVerified if killing the sessions takes more than `timeout` seconds."""
-    deadline = time.monotonic() + timeout
+    deadline = Deadline(timeout)
     spared = (ADMIN_USER, FENCER_USER, REPLICATION_USERS_LIKE)
     sessions = [row["id"] for row in conn.query(_CLIENTS, spared, timeout=timeout)]
     for done, session in enumerate(sessions):
-        if time.monotonic() >= deadline:
+        if deadline.has_passed:
             raise NotVerified(f"{conn.endpoint}: killed only {done} of {len(sessions)} sessions in {timeout:g} s")
         kill(conn, session)
     return len(sessions)
@@ -123,8 +123,8 @@ def _refuse_writes(conn: Connection, timeout: float) -> None:
 
 @contextlib.contextmanager
 def _short_lock_wait(conn: Connection, timeout: float) -> Iterator[None]:
-    assert timeout > _LOCK_WAIT_S, timeout
-    conn.execute("SET SESSION lock_wait_timeout = %s", (_LOCK_WAIT_S,), timeout=timeout)
+    assert timeout > _LOCK_WAIT_SECONDS, timeout
+    conn.execute("SET SESSION lock_wait_timeout = %s", (_LOCK_WAIT_SECONDS,), timeout=timeout)
     try:
         yield
     finally:

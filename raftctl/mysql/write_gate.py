@@ -23,7 +23,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Final
@@ -33,6 +32,7 @@ from raftctl.mysql.connection.client import Argument, Connection, connect
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, ReadOnly
 from raftctl.mysql.connection.session_settings import WAIT_SECONDS
 from raftctl.mysql.connection.sessions import WATCHER, kill
+from raftctl.waiting import retry
 
 _QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
 _STATE: Final = "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID = %s"
@@ -189,20 +189,20 @@ def _ended_if_idle(conn: Connection) -> Iterator[None]:
 @contextlib.contextmanager
 def plugin_gate(conn: Connection, gate: WriteGate | None = None) -> Iterator[None]:
     """Like `WriteGate.for_plugins`, but try for some seconds. Uses `gate` if its sessions are still there."""
-    deadline = time.monotonic() + _RETRY_SECONDS
+
+    def enter() -> None:
+        nonlocal gate
+        if gate is None or gate.has_hung_up():
+            gate = stack.enter_context(write_gate(conn))
+        try:
+            stack.enter_context(gate.for_plugins())
+        except MySQLError:
+            if gate.spare.is_open:  # the gate's sessions outlive this attempt
+                gate.spare.execute("UNLOCK TABLES")
+            raise
+
     with contextlib.ExitStack() as stack:
-        while True:
-            if gate is None or gate.has_hung_up():
-                gate = stack.enter_context(write_gate(conn))
-            try:
-                stack.enter_context(gate.for_plugins())
-                break
-            except MySQLError as error:
-                if gate.spare.is_open:  # the gate's sessions outlive this attempt
-                    gate.spare.execute("UNLOCK TABLES")
-                if not isinstance(error, LockWaitTimeout) or time.monotonic() >= deadline:
-                    raise
-            time.sleep(_PAUSE_SECONDS)
+        retry(enter, LockWaitTimeout, timeout=_RETRY_SECONDS, every=_PAUSE_SECONDS)
         yield
 
 

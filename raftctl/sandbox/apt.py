@@ -10,13 +10,13 @@ import platform
 import re
 import shutil
 import subprocess
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import msgspec
 
 from raftctl.errors import HostError
+from raftctl.waiting import Deadline
 
 Progress = Callable[[str, float | None], None]
 """Called with the current step and the fraction done (None: unknown)."""
@@ -28,10 +28,10 @@ def ignore_progress(what: str, done: float | None) -> None:
 
 _DEFAULT_MIRROR = "http://deb.debian.org/debian/"
 _DEBIAN_KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
-_UPDATE_TIMEOUT_S = 300.0
-_RESOLVE_TIMEOUT_S = 60.0
-_DOWNLOAD_TIMEOUT_S = 1800.0
-_UNPACK_TIMEOUT_S = 120.0
+_UPDATE_SECONDS = 300.0
+_RESOLVE_SECONDS = 60.0
+_DOWNLOAD_SECONDS = 1800.0
+_UNPACK_SECONDS = 120.0
 
 
 class AptSource(msgspec.Struct, frozen=True):
@@ -72,7 +72,7 @@ def sources() -> list[AptSource]:
 def _debian_mirrors(codename: str) -> list[tuple[str, str]]:
     """Return (URI, Signed-By) of the main archive in the machine's apt sources."""
     fields = "$(REPO_URI)|$(RELEASE)|$(COMPONENT)|$(ORIGIN)|$(SIGNED_BY)"
-    listing = _run(["apt-get", "indextargets", "--format", fields, "Created-By: Packages"], _RESOLVE_TIMEOUT_S)
+    listing = _run(["apt-get", "indextargets", "--format", fields, "Created-By: Packages"], _RESOLVE_SECONDS)
     mirrors = []
     for line in listing.stdout.splitlines():
         uri, release, component, origin, signed_by = line.split("|", 4)
@@ -129,7 +129,7 @@ class PrivateApt:
 
     def update(self) -> None:
         """Fetch the package lists. Raises HostError only if none could be fetched."""
-        result = _run(["apt-get", "update"], _UPDATE_TIMEOUT_S, self._environment)
+        result = _run(["apt-get", "update"], _UPDATE_SECONDS, self._environment)
         if not any((self._directory / "lists").glob("*Packages*")):
             what = f"apt cannot read the package lists of {self._source.name}"
             raise HostError(what, causes=[_first_error(result.stderr)], hint=_NETWORK_HINT)
@@ -139,7 +139,7 @@ class PrivateApt:
 
         Returns an empty list if a package is unknown."""
         command = ["apt-get", "install", "--print-uris", "-y", *packages]
-        result = _run(command, _RESOLVE_TIMEOUT_S, self._environment)
+        result = _run(command, _RESOLVE_SECONDS, self._environment)
         pattern = re.compile(r"^'[^']+' ([^_ ]+)_(\S+) (\d+) ", re.MULTILINE)
         return [Package(name, f"{name}_{rest}", int(size)) for name, rest, size in pattern.findall(result.stdout)]
 
@@ -148,19 +148,19 @@ class PrivateApt:
         total = sum(package.size for package in packages) or 1
         command = ["apt-get", "download", "-q", *(package.name for package in packages)]
         log = self._directory / "download.log"
-        deadline = time.monotonic() + _DOWNLOAD_TIMEOUT_S
         with (
             log.open("w") as output,
             subprocess.Popen(
                 command, cwd=self._archives, env=self._environment, stdout=output, stderr=subprocess.STDOUT
             ) as process,
         ):
-            while process.poll() is None:
+            for _ in Deadline(_DOWNLOAD_SECONDS).tries():
+                if process.poll() is not None:
+                    break
                 progress(min(1.0, sum(f.stat().st_size for f in self._archives.iterdir()) / total))
-                if time.monotonic() > deadline:
-                    process.kill()
-                    raise HostError(f"downloading from {self._source.name} took more than {_DOWNLOAD_TIMEOUT_S:.0f} s")
-                time.sleep(0.1)
+            else:
+                process.kill()
+                raise HostError(f"downloading from {self._source.name} took more than {_DOWNLOAD_SECONDS:.0f} s")
         if process.returncode != 0:
             raise HostError(
                 f"cannot download from {self._source.name}",
@@ -173,7 +173,7 @@ class PrivateApt:
         files = sorted(self._archives.glob("*.deb"))
         for done, file in enumerate(files):
             progress(done / len(files))
-            result = _run(["dpkg", "-x", str(file), str(root)], _UNPACK_TIMEOUT_S)
+            result = _run(["dpkg", "-x", str(file), str(root)], _UNPACK_SECONDS)
             if result.returncode != 0:
                 raise HostError(f"cannot unpack {file.name}", causes=[_first_error(result.stderr)])
 
@@ -183,26 +183,26 @@ _NETWORK_HINT = "check the network and the proxy settings of apt, or install MyS
 
 def _machine_network_settings() -> str:
     """Return the network settings, such as proxies, from this machine's apt configuration."""
-    dump = _run(["apt-config", "dump", "--no-empty"], _RESOLVE_TIMEOUT_S).stdout
+    dump = _run(["apt-config", "dump", "--no-empty"], _RESOLVE_SECONDS).stdout
     wanted = ("Acquire::http", "Acquire::https", "Acquire::ForceIPv", "Acquire::Check-Date")
     return "".join(f"{line}\n" for line in dump.splitlines() if line.startswith(wanted))
 
 
 def _run(
-    command: list[str], timeout_s: float, environment: dict[str, str] | None = None
+    command: list[str], timeout: float, environment: dict[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(
             command,
             capture_output=True,
             text=True,
-            timeout=timeout_s,
+            timeout=timeout,
             check=False,
             env=environment,
             stdin=subprocess.DEVNULL,
         )
     except subprocess.TimeoutExpired:
-        raise HostError(f"`{' '.join(command[:2])}` took more than {timeout_s:.0f} s", hint=_NETWORK_HINT) from None
+        raise HostError(f"`{' '.join(command[:2])}` took more than {timeout:.0f} s", hint=_NETWORK_HINT) from None
 
 
 def _first_error(output: str) -> str:

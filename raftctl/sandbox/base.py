@@ -11,24 +11,24 @@ import contextlib
 import enum
 import shlex
 import signal
-import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
-from raftctl.hosts.services import ServiceManager, Unit, pause
+from raftctl.hosts.services import SANDBOX_POLL_SECONDS, ServiceManager, Unit
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.layout import Layout
 from raftctl.sandbox.mysqld import write_private
 from raftctl.sandbox.network import cuts
+from raftctl.waiting import Deadline
 
-CALL_S: Final = 5.0  # one request to a host's service manager
-KILL_S: Final = 30.0  # the kernel frees a killed mysqld's memory before the process disappears
-STOP_S: Final = 120.0  # time for a switchover, and for mysqld to write its memory to disk
-_CONTROLLER_STOP_S: Final = 15.0  # as in its systemd unit
+CALL_SECONDS: Final = 5.0  # one request to a host's service manager
+KILL_SECONDS: Final = 30.0  # the kernel frees a killed mysqld's memory before the process disappears
+STOP_SECONDS: Final = 120.0  # time for a switchover, and for mysqld to write its memory to disk
+_CONTROLLER_STOP_SECONDS: Final = 15.0  # as in its systemd unit
 
 
 class Target(enum.StrEnum):
@@ -151,12 +151,12 @@ class AnySandbox(abc.ABC):
         watchdog restarts automatically, unless `restart` is false."""
         host = self.host(name)
         if target is Target.HOST:
-            host.power_off(timeout=KILL_S)
+            host.power_off(timeout=KILL_SECONDS)
             return
         unit = self._unit(host, target)
         if not restart or unit is Unit.CONTROLLER:
-            host.services.mask(unit, timeout=CALL_S)
-        host.services.kill(unit, timeout=KILL_S)
+            host.services.mask(unit, timeout=CALL_SECONDS)
+        host.services.kill(unit, timeout=KILL_SECONDS)
 
     def stop(self, name: str, target: Target) -> None:
         """Stop one service or a whole host cleanly, like `systemctl stop` or a shutdown.
@@ -167,24 +167,24 @@ class AnySandbox(abc.ABC):
         unit = Unit.MYSQLD if target is Target.HOST else self._unit(host, target)
         self._require_running(host)
         if unit.value in host.units():
-            host.services.stop(unit, timeout=STOP_S)
+            host.services.stop(unit, timeout=STOP_SECONDS)
         if target is Target.HOST:
             _try_on_all(_stop_controller, [host])
-            host.power_off(timeout=KILL_S)
+            host.power_off(timeout=KILL_SECONDS)
 
     def freeze(self, name: str, target: Target) -> None:
         """Send SIGSTOP and wait until all processes have stopped."""
         host = self.host(name)
         if target is Target.HOST:
             self._require_on(host)
-            host.freeze(timeout=CALL_S)
+            host.freeze(timeout=CALL_SECONDS)
             return
         unit = self._unit(host, target)
-        pid = host.services.main_pid(unit, timeout=CALL_S)
+        pid = host.services.main_pid(unit, timeout=CALL_SECONDS)
         if pid is None:
             raise HostError(f"{unit} of {name} is not running", hint=self._advice("start", name))
-        host.services.kill(unit, signal.SIGSTOP, timeout=CALL_S)
-        host.wait_stopped(pid, timeout=CALL_S)
+        host.services.kill(unit, signal.SIGSTOP, timeout=CALL_SECONDS)
+        host.wait_stopped(pid, timeout=CALL_SECONDS)
 
     def thaw(self, name: str, target: Target) -> None:
         """Undo `freeze` with SIGCONT."""
@@ -194,22 +194,22 @@ class AnySandbox(abc.ABC):
             host.thaw()
             return
         unit = self._unit(host, target)
-        host.services.kill(unit, signal.SIGCONT, timeout=CALL_S)
+        host.services.kill(unit, signal.SIGCONT, timeout=CALL_SECONDS)
 
     def start(self, name: str, target: Target) -> None:
         """Undo `kill` and `stop` for a unit or host. Running units are not touched."""
         host = self.host(name)
         if target is not Target.HOST:
             unit = self._unit(host, target)
-            host.services.unmask(unit, timeout=CALL_S)
-            host.services.start(unit, timeout=CALL_S)
+            host.services.unmask(unit, timeout=CALL_SECONDS)
+            host.services.start(unit, timeout=CALL_SECONDS)
         elif host.is_on():
             self._require_running(host)
-            configured = host.configured_units(timeout=CALL_S)
+            configured = host.configured_units(timeout=CALL_SECONDS)
             for unit in map(Unit, host.units()):  # also unmask units that are not configured yet
-                host.services.unmask(unit, timeout=CALL_S)
+                host.services.unmask(unit, timeout=CALL_SECONDS)
                 if unit in configured:
-                    host.services.start(unit, timeout=CALL_S)
+                    host.services.start(unit, timeout=CALL_SECONDS)
         else:
             self._turn_on(host)
 
@@ -262,12 +262,12 @@ def _try_on_all(step: Callable[[MemberHost], None], hosts: Sequence[MemberHost])
 
 def _kill_for_good(host: MemberHost, unit: Unit) -> None:
     if unit.value in host.units():
-        host.services.mask(unit, timeout=CALL_S)
-        host.services.kill(unit, timeout=KILL_S)
+        host.services.mask(unit, timeout=CALL_SECONDS)
+        host.services.kill(unit, timeout=KILL_SECONDS)
 
 
 def _freeze_controller(host: MemberHost) -> None:
-    host.services.kill(Unit.CONTROLLER, signal.SIGSTOP, timeout=CALL_S)
+    host.services.kill(Unit.CONTROLLER, signal.SIGSTOP, timeout=CALL_SECONDS)
     _kill_for_good(host, Unit.WATCHDOG)  # it would restart the controller
 
 
@@ -278,9 +278,9 @@ def _kill_mysqld(host: MemberHost) -> None:
 def _stop_controller(host: MemberHost) -> None:
     """Send SIGTERM and SIGCONT, as systemd does, and wait until the controller has ended."""
     _kill_for_good(host, Unit.WATCHDOG)
-    host.services.mask(Unit.CONTROLLER, timeout=CALL_S)
+    host.services.mask(Unit.CONTROLLER, timeout=CALL_SECONDS)
     for number in (signal.SIGTERM, signal.SIGCONT):
-        host.services.kill(Unit.CONTROLLER, number, timeout=CALL_S)
-    deadline = time.monotonic() + _CONTROLLER_STOP_S
-    while host.services.is_active(Unit.CONTROLLER, timeout=CALL_S):
-        pause(deadline, f"the controller of {host.name} does not stop")
+        host.services.kill(Unit.CONTROLLER, number, timeout=CALL_SECONDS)
+    tries = Deadline(_CONTROLLER_STOP_SECONDS).tries(SANDBOX_POLL_SECONDS)
+    if all(host.services.is_active(Unit.CONTROLLER, timeout=CALL_SECONDS) for _ in tries):
+        raise HostError(f"the controller of {host.name} does not stop")

@@ -10,7 +10,6 @@ import os
 import shlex
 import shutil
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -20,25 +19,26 @@ import msgspec
 from raftctl.bootstrap.install.units import NICE
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
-from raftctl.hosts.services import Unit, pause
+from raftctl.hosts.services import Unit
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.relations import even_number
 from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
-from raftctl.sandbox.base import KILL_S, AnySandbox, MemberHost, Target
+from raftctl.sandbox.base import KILL_SECONDS, AnySandbox, MemberHost, Target
 from raftctl.sandbox.distribution import MySQLDistribution, complaints, find_or_fetch
 from raftctl.sandbox.host import SandboxHost
 from raftctl.sandbox.layout import Layout, SandboxMember, Shape
 from raftctl.sandbox.mysqld import greets, prepare
 from raftctl.sandbox.network import NamespaceNetwork, is_free, require_namespaces
+from raftctl.waiting import Deadline
 
 __all__ = ["AnySandbox", "Sandbox", "Target", "exclusive", "open_or_plan", "open_sandbox"]
 
-_POWER_S = 30.0
-_PORTS_S = 1.0
-_MYSQLD_START_S = 120.0
-_POLL_S = 0.02
+_POWER_SECONDS = 30.0
+_PORTS_SECONDS = 1.0
+_MYSQLD_START_SECONDS = 120.0
+_POLL_SECONDS = 0.02
 _STARTS_OF_A_MEMBER = 4  # a controller may restart its mysqld, for example after CLONE
 
 
@@ -68,7 +68,7 @@ class Sandbox(AnySandbox):
             if not host.is_on():
                 self._clear_the_way(host)
                 host.configure(self._units(member, () if member.witness else self._prepare(member, distribution)))
-                host.power_on(timeout=_POWER_S)
+                host.power_on(timeout=_POWER_SECONDS)
             elif not member.witness:
                 self.start(member.name, Target.MYSQLD)
             if not member.witness and not self._wait_for_mysqld(member):
@@ -120,18 +120,18 @@ class Sandbox(AnySandbox):
         """Return True once mysqld accepts connections, False if it ends instead. Raises HostError at the deadline."""
         place, services = self.layout.place(self.directory, member), self.host(member.name).services
         starts_max = _STARTS_OF_A_MEMBER if self._config(member.name).exists() else 1
-        deadline = time.monotonic() + _MYSQLD_START_S
         seen: set[int | None] = set()
-        while not greets(place.socket):
-            pid = services.main_pid(Unit.MYSQLD, timeout=_POWER_S)
+        for _ in Deadline(_MYSQLD_START_SECONDS).tries(_POLL_SECONDS):
+            if greets(place.socket):
+                return True
+            pid = services.main_pid(Unit.MYSQLD, timeout=_POWER_SECONDS)
             seen.add(pid)
             if len(seen - {None, pid}) >= starts_max:
                 return False
-            pause(deadline, f"mysqld of {member.name} does not start", hint=f"see {place.error_log}", seconds=_POLL_S)
-        return True
+        raise HostError(f"mysqld of {member.name} does not start", hint=f"see {place.error_log}")
 
     def down(self, *, purge: bool) -> None:
-        on_all(lambda name: self.host(name).power_off(timeout=KILL_S), self.layout.names)
+        on_all(lambda name: self.host(name).power_off(timeout=KILL_SECONDS), self.layout.names)
         if self._network:
             self._network.remove()
         if purge:
@@ -144,19 +144,19 @@ class Sandbox(AnySandbox):
         self._clear_the_way(own)
         if self._network:
             self._network.ensure()
-        own.power_on(timeout=_POWER_S)
+        own.power_on(timeout=_POWER_SECONDS)
 
     def _clear_the_way(self, host: SandboxHost) -> None:
         """Kill processes that survived the supervisor, and check the host's ports."""
-        host.power_off(timeout=KILL_S)
+        host.power_off(timeout=KILL_SECONDS)
         if self._network:
             return  # the host has its own network namespace, so no other process can hold its ports
         member = self.layout.member(host.name)
-        ports = (member.mysql_port, member.admin_port, member.raft_port, member.api_port)
-        deadline = time.monotonic() + _PORTS_S  # a process that was just killed may still be closing its sockets
-        while taken := [port for port in ports if not is_free(port)]:
-            what = f"port {taken[0]} of {member.name} is in use by a process that does not belong to this sandbox"
-            pause(deadline, what, hint="end that process, or create a new sandbox, which chooses other ports")
+        for _ in Deadline(_PORTS_SECONDS).tries(_POLL_SECONDS):  # a killed process may still be closing its sockets
+            if not (taken := [port for port in member.ports if not is_free(port)]):
+                return
+        what = f"port {taken[0]} of {member.name} is in use by a process that does not belong to this sandbox"
+        raise HostError(what, hint="end that process, or create a new sandbox, which chooses other ports")
 
     def _require_network(self) -> NamespaceNetwork:
         if self._network is None:

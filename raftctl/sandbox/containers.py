@@ -13,7 +13,6 @@ import os
 import re
 import shutil
 import sys
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -21,27 +20,28 @@ from typing import TYPE_CHECKING, Any, Final
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
-from raftctl.hosts.services import ServiceManager, SystemdServices, Unit, pause
+from raftctl.hosts.services import ServiceManager, SystemdServices, Unit
 from raftctl.inventory.model import DIRECTORY
 from raftctl.member_files.layout import HostLayout
 from raftctl.sandbox.apt import Progress, ignore_progress
-from raftctl.sandbox.base import KILL_S, AnySandbox, MemberHost
+from raftctl.sandbox.base import KILL_SECONDS, AnySandbox, MemberHost
 from raftctl.sandbox.layout import CONTAINER_USER, KEY_FILE, KNOWN_HOSTS_FILE, Layout, SandboxMember
 from raftctl.sandbox.network import NOBODY
+from raftctl.waiting import Deadline
 
 if TYPE_CHECKING:
     import docker
     from docker.models.containers import Container
 
 _DOCKERFILE: Final = Path(__file__).with_name("host.Dockerfile")
-_CALL_S: Final = 60.0
-_BUILD_S: Final = 1800.0
+_CALL_SECONDS: Final = 60.0
+_BUILD_SECONDS: Final = 1800.0
 _MEMORY: Final = "1500m"
 _LABEL: Final = "raftctl.sandbox"
 _PRIVILEGES: Final = ["NET_ADMIN", "SYS_NICE", "IPC_LOCK"]
 
-_START_S: Final = 180.0
-_POLL_S: Final = 0.2
+_START_SECONDS: Final = 180.0
+_POLL_SECONDS: Final = 0.2
 
 
 class DockerEngine:
@@ -58,7 +58,7 @@ class DockerEngine:
         name = f"raftctl-host:{hashlib.sha256(base.encode() + text).hexdigest()[:12]}"
         with _translated(f"cannot build the hosts' image from {base}"):
             if not self._client.images.list(name=name):
-                client = _connect(timeout=_BUILD_S)
+                client = _connect(timeout=_BUILD_SECONDS)
                 client.images.build(
                     fileobj=io.BytesIO(text), buildargs={"BASE": base}, tag=name, network_mode="host", rm=True
                 )
@@ -173,7 +173,7 @@ class ContainerHost:
         waiting = f"until grep -q '^State:.[Tt]' /proc/{pid}/status; do sleep 0.05; done"
         self.run(["sh", "-c", waiting], timeout)
 
-    def attempt(self, argv: Sequence[str], timeout: float = _CALL_S) -> CommandResult:
+    def attempt(self, argv: Sequence[str], timeout: float = _CALL_SECONDS) -> CommandResult:
         """Run a program in the container as root, for at most `timeout` seconds.
 
         Unlike `run`, this method raises no error if the program fails."""
@@ -184,7 +184,7 @@ class ContainerHost:
         stdout, stderr = result.output
         return CommandResult(result.exit_code, stdout or b"", stderr or b"")
 
-    def run(self, argv: Sequence[str], timeout: float = _CALL_S) -> bytes:
+    def run(self, argv: Sequence[str], timeout: float = _CALL_SECONDS) -> bytes:
         """Run a program as root and return its standard output.
 
         Raises HostError if it fails."""
@@ -199,7 +199,7 @@ class ContainerHost:
             action(container)
 
 
-def _connect(timeout: float = _CALL_S) -> docker.DockerClient:
+def _connect(timeout: float = _CALL_SECONDS) -> docker.DockerClient:
     try:
         import docker
     except ImportError:
@@ -268,11 +268,12 @@ class ContainerSandbox(AnySandbox):
 
     def _wait_until_up(self, host: ContainerHost) -> None:
         units = ["ssh.service", *(["mysql.service"] if "mysqld" in host.units() else [])]
-        deadline = time.monotonic() + _START_S
-        # One at a time: `is-active` succeeds if any of the given units runs.
-        while any(host.attempt(["systemctl", "is-active", unit]).status for unit in units):
-            what = f"{host.name} does not start: {' or '.join(units)} is not running after {_START_S:.0f} s"
-            pause(deadline, what, hint=f"see `docker exec {host.container} journalctl -b`", seconds=_POLL_S)
+        for _ in Deadline(_START_SECONDS).tries(_POLL_SECONDS):
+            # One at a time: `is-active` succeeds if any of the given units runs.
+            if not any(host.attempt(["systemctl", "is-active", unit]).status for unit in units):
+                return
+        what = f"{host.name} does not start: {' or '.join(units)} is not running after {_START_SECONDS:.0f} s"
+        raise HostError(what, hint=f"see `docker exec {host.container} journalctl -b`")
 
     def _key(self, suffix: str = "") -> Path:
         return self.directory / f"{KEY_FILE}{suffix}"
@@ -303,7 +304,7 @@ class ContainerSandbox(AnySandbox):
 
         The image stays for the next sandbox."""
         if not purge:
-            on_all(lambda name: self.host(name).power_off(timeout=KILL_S), self.layout.names)
+            on_all(lambda name: self.host(name).power_off(timeout=KILL_SECONDS), self.layout.names)
             return
         self._engine.remove()
         shutil.rmtree(self.directory)

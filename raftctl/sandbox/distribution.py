@@ -32,8 +32,8 @@ _PACKAGE_SETS = (
 )
 _UNWANTED = re.compile(r"perl|libperl|gcc-|openssl-provider")  # for scripts and old ciphers that raftctl does not use
 _BY_HAND = "install MySQL 8.0.26 or later by hand, and run this again"
-_INITIALIZE_TIMEOUT_S = 180.0
-_PROBE_TIMEOUT_S = 30.0
+_INITIALIZE_SECONDS = 180.0
+_PROBE_SECONDS = 30.0
 _LOG_LINES_MAX = 8
 
 
@@ -137,7 +137,7 @@ def version_of(command: list[str]) -> ServerVersion | None:
 def _output(command: list[str]) -> str:
     """Return the output of a command, "" if it does not run."""
     try:
-        return subprocess.run(command, capture_output=True, text=True, timeout=_PROBE_TIMEOUT_S, check=False).stdout
+        return subprocess.run(command, capture_output=True, text=True, timeout=_PROBE_SECONDS, check=False).stdout
     except (OSError, subprocess.TimeoutExpired):
         return ""
 
@@ -258,7 +258,7 @@ def initialize_with_mysqld(
     ]
     try:
         result = subprocess.run(
-            command, capture_output=True, errors="replace", timeout=_INITIALIZE_TIMEOUT_S, check=False, cwd="/"
+            command, capture_output=True, errors="replace", timeout=_INITIALIZE_SECONDS, check=False, cwd="/"
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         why = error.strerror if isinstance(error, OSError) else f"it did not finish within {error.timeout:.0f} s"

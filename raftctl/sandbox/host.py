@@ -14,15 +14,16 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import raftctl.sandbox.supervisor
+from raftctl.errors import HostError
 from raftctl.hosts.boot import SANDBOX_BOOT
 from raftctl.hosts.held_process import HeldProcess
-from raftctl.hosts.services import SupervisorServices, Unit, pause
+from raftctl.hosts.services import SANDBOX_POLL_SECONDS, SupervisorServices, Unit
+from raftctl.waiting import Deadline, wait_until
 
 _MARK = "RAFTCTL_SANDBOX_HOST"
 _STOPPED, _ENDED = ("T", "t"), ("Z", "X")  # states in proc(5)
@@ -91,7 +92,7 @@ class SandboxHost:
         This is a new boot: all processes of the host get a `boot_id` that it never had.
         The caller must first make sure that no process of this host is running.
         Raises HostError if the supervisor does not start within `timeout` seconds."""
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         enter = ["nsenter", f"--net=/run/netns/{self._namespace}"] if self._namespace else []
         # -S skips site-packages, which saves memory: the supervisor needs only the standard library
         python = [sys.executable, "-I", "-S", raftctl.sandbox.supervisor.__file__, str(self._config)]
@@ -107,32 +108,36 @@ class SandboxHost:
                 timeout=timeout,
                 check=True,
             )
-        while not self.is_on():
+        if not wait_until(self.is_on, timeout=deadline.left, every=SANDBOX_POLL_SECONDS):
             last = "".join(self._log.read_text(errors="replace").splitlines()[-1:]) or "no output"
-            pause(deadline, f"host {self.name} does not start: {last}", hint=f"see {self._log}")
+            raise HostError(f"host {self.name} does not start: {last}", hint=f"see {self._log}")
 
     def power_off(self, *, timeout: float) -> None:
         """Send SIGKILL to all processes of the host and wait until their ports and locks are free."""
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         dying: dict[int, HeldProcess] = {}
-        while held := self._held():
+        for _ in deadline.tries(SANDBOX_POLL_SECONDS):
+            if not (held := self._held()):
+                break
             for process in held:  # stop all first: in a power cut, no process can react to the death of another
                 process.send(signal.SIGSTOP)
             for process in held:
                 process.send(signal.SIGKILL)
                 dying[process.pid] = process
-            pause(deadline, f"processes of {self.name} survive SIGKILL: pid {', '.join(str(p.pid) for p in held)}")
+        else:
+            raise HostError(f"processes of {self.name} survive SIGKILL: pid {', '.join(str(p.pid) for p in held)}")
         # Wait for each one: a dying process loses its environment, so `_held` misses it while its files are still open.
         for process in dying.values():
-            process.kill(timeout=max(0.0, deadline - time.monotonic()))
+            process.kill(timeout=deadline.left)
 
     def freeze(self, *, timeout: float) -> None:
         """Send SIGSTOP to all processes of the host, the supervisor first, and wait until they have stopped."""
-        deadline = time.monotonic() + timeout
-        while running := [process for process in self._held() if _state(process.pid)[0] not in _STOPPED]:
+        for _ in Deadline(timeout).tries(SANDBOX_POLL_SECONDS):
+            if not (running := [process for process in self._held() if _state(process.pid)[0] not in _STOPPED]):
+                return
             for process in running:
                 process.send(signal.SIGSTOP)
-            pause(deadline, f"processes of {self.name} do not freeze: pid {', '.join(str(p.pid) for p in running)}")
+        raise HostError(f"processes of {self.name} do not freeze: pid {', '.join(str(p.pid) for p in running)}")
 
     def thaw(self) -> None:
         for process in self._held():
@@ -167,9 +172,8 @@ def wait_stopped(pid: int, *, timeout: float) -> None:
     """Wait until a process that received SIGSTOP has stopped.
 
     Raises HostError after `timeout` seconds."""
-    deadline = time.monotonic() + timeout
-    while _state(pid)[0] not in (*_STOPPED, *_ENDED):
-        pause(deadline, f"process {pid} does not stop")
+    if not wait_until(lambda: _state(pid)[0] in (*_STOPPED, *_ENDED), timeout=timeout, every=SANDBOX_POLL_SECONDS):
+        raise HostError(f"process {pid} does not stop")
 
 
 def _state(pid: int) -> tuple[str, int]:

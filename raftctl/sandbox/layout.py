@@ -66,6 +66,10 @@ class SandboxMember(msgspec.Struct, frozen=True):
     raft_port: int
     api_port: int
 
+    @property
+    def ports(self) -> tuple[int, ...]:
+        return self.mysql_port, self.admin_port, self.raft_port, self.api_port
+
 
 class Layout(msgspec.Struct, frozen=True):
     """The members of a sandbox, with their addresses and ports.
@@ -155,8 +159,7 @@ def extend(layout: Layout, *, witness: bool) -> Layout:
         address = NamespaceNetwork(layout.tag, layout.subnet, names).address(name)
         ports = [_MYSQL_PORT, _ADMIN_PORT, _RAFT_PORT, _API_PORT]
     else:
-        taken = [port for m in layout.members for port in (m.mysql_port, m.admin_port, m.raft_port, m.api_port)]
-        address, ports = LOOPBACK, free_ports(4, taken=taken)
+        address, ports = LOOPBACK, free_ports(4, taken=[port for other in layout.members for port in other.ports])
     member = SandboxMember(name, witness, address, *ports)
     return msgspec.structs.replace(layout, members=(*layout.members, member))
 

@@ -25,7 +25,7 @@ LOOPBACK = "127.0.0.1"
 NOBODY = "02:00:00:00:00:00"  # a locally administered hardware address that no interface uses
 _OUTSIDE_HOST_NUMBER = 254  # this machine's address in the members' network
 _FIRST_HOST_NUMBER = 11
-_DEADLINE_S = 20.0
+_DEADLINE_SECONDS = 20.0
 # Below the range of ephemeral ports (32768 and up by default). Otherwise a client's outgoing connection could take a
 # member's port while that member is down.
 _PORTS = range(20000, 32000)
@@ -193,11 +193,11 @@ def _exists(space: str) -> bool:
 def _ip(*arguments: str) -> str:
     command = ["ip", *arguments]
     try:
-        result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_S, check=False)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_SECONDS, check=False)
     except FileNotFoundError:
         raise HostError("the program `ip` is missing", hint="install iproute2") from None
     except subprocess.TimeoutExpired:
-        raise HostError(f"`{' '.join(command)}` took more than {_DEADLINE_S:.0f} s") from None
+        raise HostError(f"`{' '.join(command)}` took more than {_DEADLINE_SECONDS:.0f} s") from None
     if result.returncode != 0:
         raise HostError(
             f"`{' '.join(command)}` failed",

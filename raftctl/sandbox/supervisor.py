@@ -26,9 +26,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-_RESTART_DELAY_S = 0.1  # systemd's RestartSec
-_RESTART_DELAY_MAX_S = 5.0
-_STABLE_AFTER_S = 10.0  # after running this long, a unit restarts with the shortest delay again
+_RESTART_DELAY_SECONDS = 0.1  # systemd's RestartSec
+_RESTART_DELAY_MAX_SECONDS = 5.0
+_STABLE_AFTER_SECONDS = 10.0  # after running this long, a unit restarts with the shortest delay again
 _MYSQLD_WANTS_RESTART = 16  # exit status of RESTART and CLONE: RestartForceExitStatus=16 in mysql.service
 _CLEAN_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE)  # as for Restart=on-failure
 _MAX_REQUEST_BYTES = 65536
@@ -61,7 +61,7 @@ class SupervisedUnit:
         self._in_pre_start = False
         self._wanted = False
         self._started_at = 0.0
-        self._delay_s = _RESTART_DELAY_S
+        self._delay_seconds = _RESTART_DELAY_SECONDS
         self.masked = False
         self.restart_at: float | None = None
 
@@ -74,7 +74,7 @@ class SupervisedUnit:
         if not self.may_start():
             raise RequestError(f"{self.name} is not configured: {self._spec['condition']} does not exist")
         self._wanted = True
-        self._delay_s = _RESTART_DELAY_S
+        self._delay_seconds = _RESTART_DELAY_SECONDS
         if self._process is None:
             self._begin()
 
@@ -166,10 +166,10 @@ class SupervisedUnit:
             self._schedule_restart(at_once=status == _MYSQLD_WANTS_RESTART)
 
     def _schedule_restart(self, *, at_once: bool = False) -> None:
-        if time.monotonic() - self._started_at >= _STABLE_AFTER_S:
-            self._delay_s = _RESTART_DELAY_S
-        self.restart_at = time.monotonic() + (0.0 if at_once else self._delay_s)
-        self._delay_s = min(self._delay_s * 2, _RESTART_DELAY_MAX_S)
+        if time.monotonic() - self._started_at >= _STABLE_AFTER_SECONDS:
+            self._delay_seconds = _RESTART_DELAY_SECONDS
+        self.restart_at = time.monotonic() + (0.0 if at_once else self._delay_seconds)
+        self._delay_seconds = min(self._delay_seconds * 2, _RESTART_DELAY_MAX_SECONDS)
 
     def restart_if_due(self, now: float) -> None:
         if self.restart_at is not None and now >= self.restart_at:

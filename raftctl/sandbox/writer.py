@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import waiting
 from raftctl.errors import MySQLError
 from raftctl.mysql import application
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
@@ -63,16 +64,12 @@ class Writer:
         """Create the table and start writing.
 
         Raises MySQLError if there is no primary within `timeout` seconds."""
-        deadline = time.monotonic() + timeout
-        while True:
-            try:
-                with self._connect() as conn:
-                    application.create_table(conn, self._table)
-                break
-            except MySQLError:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(RETRY_SECONDS)
+
+        def create_table() -> None:
+            with self._connect() as conn:
+                application.create_table(conn, self._table)
+
+        waiting.retry(create_table, MySQLError, timeout=timeout, every=RETRY_SECONDS)
         self._last_acknowledged = time.monotonic()
         self._thread.start()
 
@@ -86,15 +83,13 @@ class Writer:
 
         Returns False if no row is acknowledged for `timeout` seconds. Each new row restarts this timeout."""
         before = seen = len(self.acknowledged)
-        deadline = time.monotonic() + timeout
-        while seen < before + count:
-            time.sleep(0.005)
+        for deadline in waiting.Deadline(timeout).tries(0.005):
             if len(self.acknowledged) > seen:
                 seen = len(self.acknowledged)
-                deadline = time.monotonic() + timeout
-            elif time.monotonic() > deadline:
-                return False
-        return True
+                deadline.restart(timeout)
+            if seen >= before + count:
+                return True
+        return False
 
     def tally(self, endpoint: Endpoint) -> Tally:
         """Compare the acknowledged rows with those on the server at `endpoint`.

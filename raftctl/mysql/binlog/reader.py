@@ -12,7 +12,6 @@ import enum
 import errno
 import os
 import struct
-import time
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,6 +28,7 @@ from raftctl.mysql.binlog.events import (
     parse_gtid,
     parse_gtid_set,
 )
+from raftctl.waiting import Deadline
 
 MAGIC = b"\xfebin"
 _ENCRYPTED_MAGIC = b"\xfdbin"
@@ -97,7 +97,7 @@ class BinlogFile:
         self.size = os.fstat(descriptor).st_size
         self._descriptor = descriptor
         self._block, self._block_at = b"", 0
-        self._give_up = time.monotonic() + READ_SECONDS
+        self._deadline = Deadline(READ_SECONDS)
         magic = self._part(0, min(len(MAGIC), self.size))
         if magic == _ENCRYPTED_MAGIC:
             raise BinlogError(path, Unreadable.ENCRYPTED, "is encrypted")
@@ -260,7 +260,7 @@ class BinlogFile:
             begin = end
 
     def _read(self, begin: int, end: int) -> bytes:
-        if time.monotonic() > self._give_up:
+        if self._deadline.has_passed:
             raise BinlogError(self.path, Unreadable.REFUSED, f"could not be read within {READ_SECONDS:g} s")
         try:
             data = os.pread(self._descriptor, end - begin, begin)

@@ -5,7 +5,6 @@ A mistake here would hide a real write. So there is a list of what is harmless, 
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable
 from functools import cache, partial
 from typing import Final, NamedTuple
@@ -14,6 +13,7 @@ from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.mysql.binlog.search import LoggedEvent, LoggedTransaction, Position, newest_first
 from raftctl.mysql.binlog.statements import Name, Statement
 from raftctl.mysql.connection.client import Connection
+from raftctl.waiting import Deadline
 
 EMPTY: Final = "empty transaction"
 _WRITES_MAX: Final = 100  # after this many real writes, the rest is not worth reading
@@ -104,10 +104,10 @@ def commit_empty(conn: Connection, gtids: GTIDSet, *, seconds: float, commit_tim
 
     MySQL skips a GTID that it has. On a primary, each commit waits for acknowledgements like any other.
     Close `conn` afterwards, also after an error: it may own a GTID."""
-    until = time.monotonic() + seconds
+    deadline = Deadline(seconds)
     for uuid, tag, first, last in gtids.intervals():
         for number in range(first, last + 1):
-            if time.monotonic() >= until:
+            if deadline.has_passed:
                 return False
             conn.execute("SET SESSION gtid_next = %s", (str(GTIDSet([Interval(uuid, tag, number, number)])),))
             conn.execute("BEGIN")

@@ -8,7 +8,6 @@ first."""
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -16,6 +15,7 @@ from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
+from raftctl.waiting import Deadline
 
 PAGE_EVENTS: Final = 2000
 _OVERLAP_EVENTS: Final = 50  # a transaction of up to this many events is whole in one of the pages
@@ -67,7 +67,7 @@ def newest_first(
 
     `after`: they are probably behind this position; that only saves time. Raises MySQLError, and NotVerified after
     `timeout` seconds. Close `conn` afterwards: its results have no character set any more."""
-    deadline = time.monotonic() + timeout
+    deadline = Deadline(timeout)
     conn.execute("SET SESSION character_set_results = binary, sql_quote_show_create = ON")  # statements have any bytes
     for file in reversed([_text(row["Log_name"]) for row in conn.query("SHOW BINARY LOGS")]):
         if not wanted:
@@ -79,7 +79,9 @@ def newest_first(
         wanted &= earlier
 
 
-def _in_file(conn: Connection, starts: list[Position], wanted: GTIDSet, deadline: float) -> Iterator[LoggedTransaction]:
+def _in_file(
+    conn: Connection, starts: list[Position], wanted: GTIDSet, deadline: Deadline
+) -> Iterator[LoggedTransaction]:
     found: set[Interval] = set()
     count, limit = wanted.count(), PAGE_EVENTS + _OVERLAP_EVENTS
     if not count:
@@ -96,7 +98,7 @@ def _in_file(conn: Connection, starts: list[Position], wanted: GTIDSet, deadline
                 return
 
 
-def _pages(conn: Connection, start: Position, deadline: float) -> list[Position]:
+def _pages(conn: Connection, start: Position, deadline: Deadline) -> list[Position]:
     pages = [start]
     while rows := _rows(conn, pages[-1], PAGE_EVENTS, 1, deadline):
         # All events of a compressed transaction have the same position.
@@ -119,10 +121,10 @@ def split(events: list[LoggedEvent], *, ends_file: bool) -> list[LoggedTransacti
     return transactions
 
 
-def _rows(conn: Connection, start: Position, skip: int, count: int, deadline: float) -> list[_Row]:
-    if (left := deadline - time.monotonic()) <= 0:
+def _rows(conn: Connection, start: Position, skip: int, count: int, deadline: Deadline) -> list[_Row]:
+    if deadline.has_passed:
         raise NotVerified(f"{conn.endpoint}: the search in the binary log took too long")
-    rows = conn.query("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %s, %s", (*start, skip, count), timeout=left)
+    rows = conn.query("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %s, %s", (*start, skip, count), timeout=deadline.left)
     return [
         _Row(int(row["Pos"]), int(row["End_log_pos"]), LoggedEvent(_text(row["Event_type"]), _text(row["Info"])))
         for row in rows

@@ -36,6 +36,7 @@ from raftctl.mysql.connection.errors import (
 )
 from raftctl.secret import Secret
 from raftctl.socket_owner import ForeignSocket, require_mysqld
+from raftctl.waiting import Deadline, wait_until
 
 Row = dict[str, Any]
 Password = Secret | Callable[[], Secret]
@@ -91,7 +92,7 @@ class Endpoint:
 class _Session(pymysql.connections.Connection):
     """A PyMySQL connection with a deadline per call, not only a timeout per read."""
 
-    deadline = float("inf")
+    deadline = Deadline(float("inf"))
     check_listener: Callable[[socket.socket], None] | None = None
 
     def _get_server_information(self) -> None:
@@ -101,7 +102,7 @@ class _Session(pymysql.connections.Connection):
         super()._get_server_information()  # type: ignore[misc]
 
     def allow(self, timeout: float) -> None:
-        self.deadline = time.monotonic() + timeout
+        self.deadline = Deadline(timeout)
         self._read_timeout = self._write_timeout = timeout
 
     def set_up(self) -> None:
@@ -113,7 +114,7 @@ class _Session(pymysql.connections.Connection):
             self.query(session_settings.BASIC)
 
     def _read_packet(self, *args: Any) -> Any:
-        if time.monotonic() > self.deadline:
+        if self.deadline.has_passed:
             raise pymysql.err.OperationalError(_SERVER_LOST, "timed out") from TimeoutError()
         return super()._read_packet(*args)  # type: ignore[no-untyped-call]
 
@@ -159,11 +160,8 @@ class Connection:
 
     def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
         """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""
-        deadline = time.monotonic() + timeout
-        while not condition():
-            if time.monotonic() >= deadline:
-                raise NotVerified(f"{self.endpoint}: waited {timeout:g} s for {what}")
-            time.sleep(_POLL_SECONDS)
+        if not wait_until(condition, timeout=timeout, every=_POLL_SECONDS):
+            raise NotVerified(f"{self.endpoint}: waited {timeout:g} s for {what}")
 
     @property
     def is_open(self) -> bool:
@@ -311,7 +309,7 @@ def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> C
                 # mysqld still serves clients over TCP. So it must count as silent and be fenced, not count as dead.
                 raise ConnectTimeout(f"{endpoint}: mysqld runs, but this socket file was deleted or replaced") from None
             # The queue of a busy server's unix socket can be full for a moment. Linux then refuses at once, so retry.
-            if not isinstance(cause, BlockingIOError) or time.monotonic() >= session.deadline:
+            if not isinstance(cause, BlockingIOError) or session.deadline.has_passed:
                 raise _translate_connect(error, str(endpoint)) from None
         time.sleep(_POLL_SECONDS)
 

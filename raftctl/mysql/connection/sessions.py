@@ -6,9 +6,11 @@ import time
 from collections.abc import Callable, Collection
 from typing import Final
 
+from raftctl.backoff import Backoff
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
+from raftctl.waiting import Deadline
 
 WATCHER: Final = "raftctl-watcher"
 """The program name of sessions that never start replication and never enable writes.
@@ -67,16 +69,15 @@ def end_sessions(conn: Connection, remaining: Callable[[], frozenset[int]], *, t
     Returns whether any session was found. Raises NotVerified if some remain after `timeout` seconds. A killed dump
     thread needs up to a second to end (the poll period of the semi-sync acknowledgement receiver). A killed session
     that waits for an acknowledgement never ends."""
-    deadline, pause, found = time.monotonic() + timeout, _POLL_SECONDS, False
+    deadline, pauses, found = Deadline(timeout), Backoff(_POLL_SECONDS, _POLL_SECONDS_MAX), False
     while sessions := remaining():
         found = True
         for session in sessions:
             kill(conn, session)
-        if time.monotonic() >= deadline:
+        if deadline.has_passed:
             ids = ", ".join(map(str, sorted(sessions)))
             raise NotVerified(f"{conn.endpoint}: killed sessions did not end within {timeout:g} s (thread ids {ids})")
-        time.sleep(pause)
-        pause = min(2 * pause, _POLL_SECONDS_MAX)
+        time.sleep(pauses.failed())
     return found
 
 

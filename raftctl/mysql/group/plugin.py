@@ -311,13 +311,13 @@ def leave(conn: Connection, *, timeout: float) -> None:
     conn.wait_until("the member to leave its group", lambda: read_view(conn).state is GroupState.OFFLINE, timeout)
 
 
-def set_primary(conn: Connection, server_uuid: str, *, running_transactions_s: int, timeout: float) -> None:
+def set_primary(conn: Connection, server_uuid: str, *, running_transactions_seconds: int, timeout: float) -> None:
     """Make `server_uuid` the primary. `conn` may be a connection to any member.
 
-    Running transactions have `running_transactions_s` seconds to commit. Then MySQL ends their sessions.
+    Running transactions have `running_transactions_seconds` seconds to commit. Then MySQL ends their sessions.
     Before 8.0.29, MySQL has no such limit and waits until they have ended."""
     statement = "SELECT group_replication_set_as_primary(%s /*!80029 , %s */)"
-    conn.execute(statement, (server_uuid, running_transactions_s), timeout=timeout)
+    conn.execute(statement, (server_uuid, running_transactions_seconds), timeout=timeout)
 
     def is_primary() -> bool:
         primary = read_view(conn).primary
@@ -406,12 +406,12 @@ def _bootstrapping(conn: Connection, *, timeout: float) -> Iterator[None]:
 # Group Replication: deal with the clients that stand in a group's way. Each function raises MySQLError.
 
 
-def end_transactions(conn: Connection, *, older_than_s: int, timeout: float) -> list[str]:
+def end_transactions(conn: Connection, *, older_than_seconds: int, timeout: float) -> list[str]:
     """Kill the clients whose transaction or statement is older than this. Return their accounts.
 
     A change of primary waits for all of them, and cannot be cancelled. MySQL's own time limit ends only some.
     Meanwhile, MySQL may refuse KILL. Then turn offline_mode on, which ends all clients except administrators."""
-    limits = (older_than_s * _PICOSECONDS, older_than_s)
+    limits = (older_than_seconds * _PICOSECONDS, older_than_seconds)
     rows = conn.query(_LONG_RUNNING, (conn.endpoint.user, REPLICATION_USERS_LIKE, *limits), timeout=timeout)
     try:
         for row in rows:
@@ -443,6 +443,6 @@ def hold_writes(conn: Connection, *, timeout: float) -> None:
     fencing.set_offline(conn, timeout=timeout)
     if fencing.set_super_read_only(conn, timeout=timeout):
         return
-    end_transactions(conn, older_than_s=0, timeout=timeout)
+    end_transactions(conn, older_than_seconds=0, timeout=timeout)
     if not fencing.set_super_read_only(conn, timeout=timeout):
         raise LockWaitTimeout(f"{conn.endpoint}: a running statement blocks SET GLOBAL super_read_only = ON")

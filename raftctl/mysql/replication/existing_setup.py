@@ -24,6 +24,7 @@ from raftctl.mysql.replication.replica import applier_state, receiver_state, sta
 from raftctl.mysql.server_config import PLUGINS
 from raftctl.mysql.write_gate import WriteGate
 from raftctl.secret import Secret
+from raftctl.waiting import Deadline
 
 # The semi-sync plugins from before MySQL 8.0.26. A server cannot have both generations.
 FORMER_PLUGINS: Final = {"rpl_semi_sync_master": "semisync_master.so", "rpl_semi_sync_slave": "semisync_slave.so"}
@@ -217,13 +218,13 @@ def _unlocked_plugins(conn: Connection) -> Iterator[None]:
 
 def _uninstall(conn: Connection, name: str) -> None:
     """Unload a plugin. Disconnects the replicas that keep the source's plugin in use; they connect again."""
-    deadline = time.monotonic() + _BUSY_SECONDS
+    deadline = Deadline(_BUSY_SECONDS)
     while True:
         try:
             conn.execute(f"UNINSTALL PLUGIN {name}")
             break
         except MySQLError:
-            if not conn.is_open or time.monotonic() >= deadline:
+            if not conn.is_open or deadline.has_passed:
                 raise
         for row in conn.query("SHOW PROCESSLIST"):
             if row["Command"].startswith("Binlog Dump") and CURRENT_NAMES.get(name, name) == "rpl_semi_sync_source":

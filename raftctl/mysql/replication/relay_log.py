@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import read_index
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
+from raftctl.waiting import Deadline
 
 # How many events MySQL may write between two syncs where it does not sync each one (MySQL's default).
 UNSYNCED_EVENTS: Final = 10_000
@@ -102,14 +102,12 @@ def _names(index: Path, owner: int | None) -> list[str]:
 
     The server replaces its index by deleting it and renaming another file, so the index may be missing for a moment.
     Raises OSError if it stays missing."""
-    attempts = int(_INDEX_SECONDS / _LOOK_SECONDS)
-    for _ in range(attempts):
+    for _ in Deadline(_INDEX_SECONDS).tries(_LOOK_SECONDS):
         try:
             return read_index(index, owner=owner)
         except FileNotFoundError:
             if not any(file.name.startswith(f"{index.stem}.") for file in index.parent.iterdir()):
                 return []
-            time.sleep(_LOOK_SECONDS)
     raise FileNotFoundError(errno.ENOENT, f"{index} is missing, but relay logs exist")
 
 

@@ -5,7 +5,6 @@ Each statement names the default channel: without that, it would act on all chan
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
@@ -19,8 +18,9 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
 from raftctl.mysql.replication.relay_log import sync_relay_logs
 from raftctl.secret import Secret
+from raftctl.waiting import Deadline
 
-_WAIT_SLICE_S = 1.0
+_WAIT_SLICE_SECONDS = 1.0
 _POLL_SECONDS = 0.01
 LATE_START_SECONDS = 0.2  # a killed START REPLICA can still start the receiver within this time
 HEARTBEAT_SECONDS = 0.05  # how often an idle source sends a heartbeat; `Settings.deaf_seconds` depends on this
@@ -90,13 +90,9 @@ def stop_receiving(conn: Connection, *, spare: Collection[int], timeout: float) 
     `spare`: thread ids not to kill. Raises NotVerified if a session or the receiver does not end in time."""
     # A killed START REPLICA can still start the receiver, even after STOP REPLICA. So repeat the STOP for a while.
     late = LATE_START_SECONDS if end_own_sessions(conn, spare=spare, timeout=timeout) else 0.0
-    deadline = time.monotonic() + late
-    while True:
+    for _ in Deadline(late).tries(_POLL_SECONDS):
         conn.execute(STOP_RECEIVER, timeout=timeout)
         conn.wait_until("the receiver to stop", lambda: receiver_state(conn) == "OFF", timeout)
-        if time.monotonic() >= deadline:
-            return
-        time.sleep(_POLL_SECONDS)
 
 
 def start_receiver(conn: Connection, *, timeout: float) -> None:
@@ -147,15 +143,15 @@ def wait_applied(conn: Connection, gtids: GTIDSet, *, timeout: float) -> bool:
     """Wait until `gtids` are executed here. Returns False after `timeout` seconds.
 
     Raises MySQLError with the applier's error if the applier stops."""
-    deadline = time.monotonic() + timeout
+    deadline = Deadline(timeout)
     while True:
-        wait_s = min(_WAIT_SLICE_S, max(deadline - time.monotonic(), 0.001))  # 0 means no limit
+        wait_seconds = min(_WAIT_SLICE_SECONDS, deadline.left)  # never 0, which means no limit
         timed_out = conn.scalar(
-            "SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(gtids), wait_s), timeout=wait_s + conn.timeout
+            "SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(gtids), wait_seconds), timeout=wait_seconds + conn.timeout
         )
         if not timed_out:
             return True
-        if time.monotonic() >= deadline:
+        if deadline.has_passed:
             return False
         if applier_state(conn) == "OFF":
             raise MySQLError(f"{conn.endpoint}: the applier has stopped: {_applier_error(conn)}")

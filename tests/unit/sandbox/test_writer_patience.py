@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.sandbox import writer
+from raftctl import waiting
 from raftctl.sandbox.writer import Writer
 
 Waiting = Callable[[int], bool]
@@ -29,7 +29,7 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Waiting:
             made.acknowledged.append(len(made.acknowledged))
 
     # not in `time` itself: threads that earlier tests left use it, too
-    monkeypatch.setattr(writer, "time", SimpleNamespace(monotonic=lambda: now, sleep=sleep))
+    monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: now, sleep=sleep))
 
     def wait_for_rows(rows: int) -> bool:
         nonlocal left
