@@ -19,12 +19,17 @@ class ForeignSocket(ConnectionRefusedError):
     """Another user's program listens at mysqld's socket. To the caller, mysqld does not listen there."""
 
 
+def peer_credentials(connection: socket.socket) -> "tuple[int, int, int]":
+    """Return pid, uid and gid of the process at the other end of a unix socket."""
+    return _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+
+
 def require_mysqld(connection: socket.socket, path: str, unit: str) -> None:
     """Raise ForeignSocket unless the listener behind `connection` can be the mysqld of the systemd unit `unit`.
 
     If only chosen users can create `path`, each of them is accepted. Otherwise only root, the caller's user, the user
     mysql, and a process of `unit` are."""
-    pid, user, _ = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+    pid, user, _ = peer_credentials(connection)
     if not (user in (0, os.geteuid()) or _is_protected(path) or _runs_in(unit, pid, user) or _is_usual(user)):
         raise ForeignSocket(0, f"a program of another user (uid {user}, pid {pid}) listens there, not mysqld")
 

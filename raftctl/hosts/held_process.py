@@ -10,7 +10,6 @@ import os
 import select
 import signal
 import socket
-import struct
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -19,7 +18,7 @@ from typing import Final
 
 from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager, Unit
-from raftctl.socket_owner import require_mysqld
+from raftctl.socket_owner import peer_credentials, require_mysqld
 from raftctl.waiting import wait_until
 
 KILL_SECONDS: Final = 5.0
@@ -27,8 +26,6 @@ QUERY_SECONDS: Final = 0.5
 POLL_SECONDS: Final = 0.05
 _EXIT_POLL_SECONDS: Final = 0.005
 _STATE, _THREADS = 0, 17  # field indexes in proc_pid_stat(5), after the process name
-_CREDENTIALS: Final = struct.Struct("3i")  # ucred: process, user, group
-
 _PIDFD_THREAD: Final = os.O_EXCL  # pidfd_open(2), since Linux 6.9
 _FLAGS, _PENDING_SIGNALS = 6, 28  # field indexes in proc_pid_stat(5); 0 is the field after the process name
 _EXITING: Final = 0x4 | 0x400  # PF_EXITING, PF_SIGNALED
@@ -189,12 +186,11 @@ class MysqldKiller:
                 probe.setblocking(False)
                 probe.connect(f"/proc/self/fd/{file}")
                 require_mysqld(probe, self.unix_socket, self.unit)
-                found = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+                return peer_credentials(probe)[:2]
         except BlockingIOError:  # its queue of connections is full
             return None, None
         except OSError:
             return None
-        return _CREDENTIALS.unpack(found)[:2]
 
 
 # Notice at once that a process has died. Linux first frees the memory of a dead process. Only then does it close the

@@ -106,9 +106,9 @@ class Fields:
         name = self._prefix + key
         return (*self._origins.get(name, self._path), name)
 
-    def fault(self, key: str, what: str, *, hint: str = SETTINGS_HINT) -> NoReturn:
-        if hint == SETTINGS_HINT and has_comment(self._values.get(key)):
-            hint = COMMENT_HINT
+    def fault(self, key: str, what: str, *, hint: str | None = None) -> NoReturn:
+        if hint is None:
+            hint = COMMENT_HINT if has_comment(self._values.get(key)) else SETTINGS_HINT
         fault(self.path(key), what, hint=hint)
 
     def raw(self, key: str) -> Any:
@@ -154,6 +154,9 @@ class Fields:
         if not isinstance(value, str) or re.fullmatch(pattern, value) is None:
             self.fault(key, f"must be {form}, not {_kind(value)}")
         return value
+
+    def word(self, key: str, default: str, words: Collection[str]) -> str:
+        return self.text(key, default, pattern="|".join(words), form=one_of(words))
 
     def absolute_path(self, key: str, default: str) -> str:
         return self.text(key, default, pattern=r"/[^\x00-\x1f\x7f]*", form="an absolute path")

@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster.state import Engine, Settings
-from raftctl.inventory.fields import Fields, fault, one_of
+from raftctl.inventory.fields import Fields, fault
 from raftctl.inventory.model import ClusterInventory
 
 CHANGEABLE: Final = (
@@ -63,8 +63,8 @@ def group_settings(top: Fields, engine: Engine) -> dict[str, Any]:
         "group_unreachable_majority_timeout": section.integer(
             "unreachable_majority_timeout", 0, low=0, high=MAJORITY_TIMEOUT_MAX
         ),
-        "group_exit_state_action": _word(section, "exit_state_action", EXIT_STATE_ACTIONS, "READ_ONLY"),
-        "group_consistency": _word(section, "consistency", CONSISTENCY, "BEFORE_ON_PRIMARY_FAILOVER"),
+        "group_exit_state_action": section.word("exit_state_action", "READ_ONLY", EXIT_STATE_ACTIONS),
+        "group_consistency": section.word("consistency", "BEFORE_ON_PRIMARY_FAILOVER", CONSISTENCY),
     }
     section.done(refused=CHOSEN)
     return {field: found[field] for name, field in _FIELDS.items() if section.raw(name) is not None}
@@ -78,10 +78,6 @@ def with_kept(cluster: ClusterInventory, running: Settings) -> Settings:
     kept = {field: getattr(running, field) for field in _FIELDS.values() if field not in cluster.group_settings}
     named = "" if running.durability == "async" else cluster.acknowledge_from
     return msgspec.structs.replace(cluster.settings, acknowledge_from=named or running.acknowledge_from, **kept)
-
-
-def _word(section: Fields, name: str, words: tuple[str, ...], default: str) -> str:
-    return section.text(name, default, pattern="|".join(words), form=one_of(words))
 
 
 def refuse_group_setting(where: tuple[str, ...], name: str) -> None:

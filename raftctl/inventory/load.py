@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -241,34 +241,33 @@ def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[st
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
 
 
+class _MySQLDefaults(NamedTuple):
+    """What the section `mysql` says for all hosts. `unnamed`: see `InventoryHost`."""
+
+    port: int
+    socket: str
+    service: str
+    unnamed: list[str]
+
+
 def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInventory:
     if _CLUSTER_NAME.fullmatch(name) is None:
         fault((name,), "a cluster name must have 1 to 64 characters: letters, digits, '-', '_' or '.'")
     mysql = top.section("mysql")
-    mysql_port = mysql.port("port", model.MYSQL_PORT)
-    mysql_socket = mysql.absolute_path("socket", model.MYSQL_SOCKET)
-    mysql_service = _service(mysql, "service", model.MYSQL_SERVICE)
+    defaults = _MySQLDefaults(
+        port=mysql.port("port", model.MYSQL_PORT),
+        socket=mysql.absolute_path("socket", model.MYSQL_SOCKET),
+        service=_service(mysql, "service", model.MYSQL_SERVICE),
+        unnamed=[f"mysql_{key}" for key in ("port", "socket", "service") if mysql.raw(key) is None],
+    )
     admin = AdminLogin(
         user=mysql.text("admin_user", "root", pattern=r"[^\x00-\x1f\x7f]{1,32}", form="a user name"),
         password_file=mysql.absolute_path("admin_password_file", ""),
     )
-    unnamed = frozenset(f"mysql_{key}" for key in ("port", "socket", "service") if mysql.raw(key) is None)
     mysql.done()
     raft, failover = top.section("raft"), top.section("failover")
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
-    hosts = tuple(
-        _host(
-            host,
-            name,
-            tree,
-            path,
-            unnamed,
-            mysql_port=mysql_port,
-            mysql_socket=mysql_socket,
-            mysql_service=mysql_service,
-        )
-        for host in tree.hosts_of(name)
-    )
+    hosts = tuple(_host(host, name, tree, path, defaults) for host in tree.hosts_of(name))
     engine = top.choice("engine", Engine.SEMI_SYNC)
     group = group_settings(top, engine)
     election_timeout = raft.duration("election_timeout", 1.0, low=ELECTION_TIMEOUT_MIN)
@@ -288,12 +287,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         engine=engine,
         settings=Settings(
             durability=durability,
-            durability_policy=top.text(
-                "durability_policy",
-                default_policy(data_names(hosts)),
-                pattern="strict|available",
-                form="strict or available",
-            ),
+            durability_policy=top.word("durability_policy", default_policy(data_names(hosts)), ("strict", "available")),
             acknowledge_from=(acknowledge_from or "memory") if has_acks else "disk",
             failover_automatic=failover.boolean("automatic", True),
             failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
@@ -318,24 +312,14 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
 
 
 def _acknowledge_from(top: Fields, engine: Engine) -> str:
-    named = top.text("acknowledge_from", "", pattern="memory|disk", form="memory or disk")
+    named = top.word("acknowledge_from", "", ("memory", "disk"))
     if engine is Engine.GROUP and named == "disk":
         hint = "remove it, or use `engine: semi-sync`: see docs/durability.md"
         top.fault("acknowledge_from", "cannot be disk: a MySQL group always acknowledges from memory", hint=hint)
     return "" if engine is Engine.GROUP else named
 
 
-def _host(
-    name: str,
-    cluster: str,
-    tree: GroupTree,
-    path: Path,
-    unnamed: frozenset[str],
-    *,
-    mysql_port: int,
-    mysql_socket: str,
-    mysql_service: str,
-) -> InventoryHost:
+def _host(name: str, cluster: str, tree: GroupTree, path: Path, mysql: _MySQLDefaults) -> InventoryHost:
     if not is_valid(name):
         fault((cluster, name), f"a host name must be {NAME_RULE}")
     variables = tree.variables_of(name)
@@ -360,9 +344,9 @@ def _host(
         connection=connection,
         ssh=ssh,
         address=_address(own, "address", ssh.host),
-        mysql_port=own.port("mysql_port", mysql_port),
-        mysql_socket=own.absolute_path("mysql_socket", mysql_socket),
-        mysql_service=_service(own, "mysql_service", mysql_service),
+        mysql_port=own.port("mysql_port", mysql.port),
+        mysql_socket=own.absolute_path("mysql_socket", mysql.socket),
+        mysql_service=_service(own, "mysql_service", mysql.service),
         raft_port=own.port("raft_port", model.RAFT_PORT),
         api_port=own.port("api_port", model.API_PORT),
         directory=own.absolute_path("dir", model.DIRECTORY),
@@ -373,7 +357,7 @@ def _host(
         vip_interface=interface_name(own, "vip_interface"),
     )
     if host.has_mysql and not host.services:
-        host = msgspec.structs.replace(host, unnamed=frozenset(key for key in unnamed if own.raw(key) is None))
+        host = msgspec.structs.replace(host, unnamed=frozenset(key for key in mysql.unnamed if own.raw(key) is None))
     mistakes.check_names(name, variables, own.known)
     own.done()
     return host
@@ -433,8 +417,7 @@ def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
     }
     nested: dict[str, Any] = {}
     for name, value in flat.items():
-        section, _, key = name.rpartition(".")
-        (nested.setdefault(section, {}) if section else nested)[key] = value
+        _put(nested, name, value, ())
     return nested
 
 

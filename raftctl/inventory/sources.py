@@ -14,7 +14,7 @@ import os
 import re
 import shlex
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -43,7 +43,7 @@ def read_inventory(path: Path) -> GroupTree:
     behaviour = defaults.pop(HASH_BEHAVIOUR, None)
     tree = GroupTree(defaults=defaults, merges=behaviour is not None and behaviour.value == "merge")
     is_directory = path.is_dir()
-    for source in _sources(path):
+    for source in _files(path, _is_source):
         data = read_bytes(source)
         try:
             documents = _documents(source, data, frozenset(tree.groups))
@@ -59,13 +59,8 @@ def read_inventory(path: Path) -> GroupTree:
     return tree
 
 
-def _sources(path: Path, depth: int = 0) -> Iterator[Path]:
-    if not path.is_dir():
-        yield path
-        return
-    for entry in _entries(path, depth):
-        if not _NO_SOURCE.fullmatch(entry.name) and (entry.is_dir() or entry.is_file()):
-            yield from _sources(entry, depth + 1)
+def _is_source(entry: Path) -> bool:
+    return not _NO_SOURCE.fullmatch(entry.name) and (entry.is_dir() or entry.is_file())
 
 
 def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
@@ -88,7 +83,7 @@ def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
     found = next((place for place in places if os.access(place, os.F_OK)), None)
     if found is None and (base / kind).is_dir() and not os.access(base / kind, os.X_OK):
         raise UsageError(f"cannot read {base / kind}", hint="run this as a user that may read the directory")
-    for path in _variable_files(found) if found and "/" not in name else ():
+    for path in _files(found, _holds_variables) if found and "/" not in name else ():
         data = b""
         try:
             data = _plain(path, read_bytes(path))
@@ -99,25 +94,25 @@ def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
             raise OtherFileError(error.what, causes=error.causes, hint=error.hint) from None
 
 
-def _variable_files(path: Path, depth: int = 0) -> Iterator[Path]:
+def _holds_variables(entry: Path) -> bool:
+    if entry.name.startswith(".") or entry.name.endswith("~"):
+        return False
+    return (entry.is_dir() and not entry.suffix) or (entry.is_file() and entry.suffix in ("", *_YAML))
+
+
+def _files(path: Path, is_wanted: Callable[[Path], bool], depth: int = 0) -> Iterator[Path]:
+    """Yield `path`, or if it is a directory, the wanted files in it and in its wanted directories."""
     if not path.is_dir():
         yield path
         return
-    for entry in _entries(path, depth):
-        is_hidden = entry.name.startswith(".") or entry.name.endswith("~")
-        if not is_hidden and (
-            (entry.is_dir() and not entry.suffix) or (entry.is_file() and entry.suffix in ("", *_YAML))
-        ):
-            yield from _variable_files(entry, depth + 1)
-
-
-def _entries(directory: Path, depth: int) -> list[Path]:
     if depth > _DEPTH_MAX:
-        raise UsageError(f"{directory} is nested too deeply", hint="look for a symbolic link that forms a loop")
+        raise UsageError(f"{path} is nested too deeply", hint="look for a symbolic link that forms a loop")
     try:
-        return sorted(directory.iterdir())
+        entries = sorted(path.iterdir())
     except OSError as error:
-        raise UsageError(f"cannot read {directory}: {error.strerror}") from None
+        raise UsageError(f"cannot read {path}: {error.strerror}") from None
+    for entry in filter(is_wanted, entries):
+        yield from _files(entry, is_wanted, depth + 1)
 
 
 def _plain(path: Path, data: bytes) -> bytes:

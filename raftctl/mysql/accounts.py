@@ -20,7 +20,7 @@ from typing import Final
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX, REPLICATION_USERS_LIKE
 from raftctl.cluster.names import replication_user as replication_user  # noqa: PLC0414 (offered here, too)
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.connection.sessions import end_sessions_of
@@ -29,8 +29,6 @@ from raftctl.mysql.write_gate import CLOSE, WriteGate, plugin_gate, write_gate
 from raftctl.secret import Secret
 
 Changes = Connection | WriteGate  # runs account statements
-
-USER_NAME_LENGTH_MAX = 32  # https://dev.mysql.com/doc/refman/8.4/en/user-names.html
 
 # Account hosts for the unix socket and the administrative port. With skip_name_resolve, 127.0.0.1 is not localhost.
 ADMIN_HOSTS = ("localhost", "127.0.0.1")
@@ -200,17 +198,6 @@ def drop_remote_account(conn: Connection, user: str) -> None:
         change.execute("DROP USER IF EXISTS %s@'%%'", (user,))
 
 
-def lock_out(conn: Connection, *members: str, timeout: float) -> None:
-    """Lock the replication accounts of `members` and end their sessions.
-
-    These members can then no longer acknowledge writes (rule R6). This works even while commits wait for an
-    acknowledgement. Raises NotVerified if a session remains after `timeout` seconds."""
-    users = [replication_user(member) for member in members]
-    with _unlogged(conn):
-        _alter(conn, users, "ACCOUNT LOCK", timeout=timeout)
-    end_sessions_of(conn, *users, timeout=timeout)
-
-
 def admit(conn: Connection, *members: str) -> None:
     """Unlock the replication accounts of `members`."""
     with changing_accounts(conn) as change:
@@ -232,7 +219,8 @@ def lock_exactly(
     """Lock the replication accounts of `members`; unlock those of the other `known` members.
 
     Call this on the current or next primary. It also ends the sessions of `members`, and raises NotVerified if one
-    remains. It never unlocks an account outside `known`: a removed member could then acknowledge writes."""
+    remains. It never unlocks an account outside `known`: a removed member could then acknowledge writes (rule R6).
+    This works even while commits wait for an acknowledgement."""
     rows = conn.query(
         "SELECT user AS user FROM mysql.user WHERE account_locked = 'Y' AND user LIKE %s", (REPLICATION_USERS_LIKE,)
     )
@@ -368,19 +356,13 @@ def set_passwords(
         send("AS", stored_form)
 
 
-@contextlib.contextmanager
-def _unlogged(conn: Connection) -> Iterator[None]:
+def _unlogged(conn: Connection) -> contextlib.AbstractContextManager[None]:
     """Keep the statements of the `with` block out of the binary log.
 
     Also set lock_wait_timeout below the connection's timeout. Otherwise a statement that waits for a backup lock could
     still run after raftctl has given up on it."""
-    lock_wait_seconds = max(int(conn.timeout) - 1, 1)
-    conn.execute("SET SESSION sql_log_bin = 0, SESSION lock_wait_timeout = %s", (lock_wait_seconds,))
-    try:
-        yield
-    finally:
-        if conn.is_open:
-            conn.execute("SET SESSION sql_log_bin = 1, SESSION lock_wait_timeout = %s", (LOCK_WAIT_SECONDS,))
+    sql = "SET SESSION sql_log_bin = %s, SESSION lock_wait_timeout = %s"
+    return temporarily(conn, sql, (0, max(int(conn.timeout) - 1, 1)), (1, LOCK_WAIT_SECONDS))
 
 
 @contextlib.contextmanager
@@ -439,13 +421,14 @@ def unlogged_and_writable(conn: Connection) -> Iterator[None]:
                 conn.execute(f"SET {CLOSE}")
 
 
-# The form in which caching_sha2_password stores a password. It is SHA-crypt with SHA-256
-# (https://www.akkadia.org/drepper/SHA-crypt.txt), but with 20 bytes of salt. The C library and Python's libraries cut
-# the salt to 16 bytes.
+# --- password hashes ----------------------------------------------------------------------------------
 
 
 def stored_form(password: Secret) -> Secret:
-    """Return the value for `IDENTIFIED WITH caching_sha2_password AS`, with a new salt."""
+    """Return the value for `IDENTIFIED WITH caching_sha2_password AS`, with a new salt.
+
+    It is SHA-crypt with SHA-256 (https://www.akkadia.org/drepper/SHA-crypt.txt), but with 20 bytes of salt. The C
+    library and Python's libraries cut the salt to 16 bytes."""
     salt = os.urandom(_SALT_BYTES // 2).hex()
     return Secret(f"$A${_ROUNDS // 1000:03X}${salt}{sha_crypt(password.reveal().encode(), salt.encode())}")
 

@@ -5,13 +5,14 @@ Manual: https://dev.mysql.com/doc/refman/8.4/en/persisted-system-variables.html"
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from pathlib import Path
 from typing import Any, Final
 
 from raftctl import untrusted_files
-from raftctl.durable_file import sync_directory
+from raftctl.durable_file import write_durably
 from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles
 
@@ -43,7 +44,8 @@ def remove_unsafe(files: ServerFiles) -> list[str]:
     except RecursionError:
         raise ValueError(f"{path} is nested too deeply") from None
     if removed := _remove(content, depth=2):
-        _replace(path, json.dumps(content, ensure_ascii=False).encode(), owner=files.owner)
+        with untrusted_files.acting_as(files.owner):
+            write_durably(path, json.dumps(content, ensure_ascii=False).encode(), mode=0o600)
     return sorted(removed)
 
 
@@ -53,18 +55,6 @@ def _remove(section: Any, *, depth: int) -> list[str]:
         return []
     removed = [name for name in UNSAFE_AT_START if section.pop(name, None) is not None]
     return removed + [name for inner in section.values() for name in _remove(inner, depth=depth - 1)]
-
-
-def _replace(path: Path, data: bytes, *, owner: int) -> None:
-    draft = path.with_name(f".{path.name}.tmp")
-    with untrusted_files.acting_as(owner):
-        draft.unlink(missing_ok=True)
-        with open(draft, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(path)
-        sync_directory(path.parent)
 
 
 # Remove what an earlier CLONE has left, and what would keep mysqld from ever starting after the next one. A CLONE
@@ -88,10 +78,7 @@ def remove_stale(files: ServerFiles) -> list[str]:
 def _listed(files: ServerFiles) -> list[str]:
     names: list[bytes] = []
     for name in _LISTS:
-        try:
-            names += untrusted_files.read(Path(files.datadir, name), owner=files.owner, limit=_LIST_BYTES_MAX).split(
-                b"\n"
-            )
-        except FileNotFoundError:
-            continue
+        with contextlib.suppress(FileNotFoundError):
+            listing = untrusted_files.read(Path(files.datadir, name), owner=files.owner, limit=_LIST_BYTES_MAX)
+            names += listing.split(b"\n")
     return [str(Path(files.datadir, os.fsdecode(name))) for name in names if name]

@@ -10,10 +10,9 @@ While commits wait for a replica's acknowledgement:
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
 
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, REPLICATION_USERS_LIKE
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified
 from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.connection.sessions import kill
@@ -28,7 +27,7 @@ WHERE USER NOT IN ('system user', 'event_scheduler', 'unauthenticated user', %s,
 _WAITING_COMMITS = """
 SELECT VARIABLE_VALUE FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_wait_sessions'
 """
-_LOCK_WAIT_SECONDS = 1
+_SHORT_WAIT_SECONDS = 1
 
 
 def is_read_only(conn: Connection, *, timeout: float) -> bool:
@@ -121,12 +120,7 @@ def _refuse_writes(conn: Connection, timeout: float) -> None:
     conn.execute("SET GLOBAL read_only = ON", timeout=timeout)
 
 
-@contextlib.contextmanager
-def _short_lock_wait(conn: Connection, timeout: float) -> Iterator[None]:
-    assert timeout > _LOCK_WAIT_SECONDS, timeout
-    conn.execute("SET SESSION lock_wait_timeout = %s", (_LOCK_WAIT_SECONDS,), timeout=timeout)
-    try:
-        yield
-    finally:
-        if conn.is_open:
-            conn.execute("SET SESSION lock_wait_timeout = %s", (LOCK_WAIT_SECONDS,), timeout=timeout)
+def _short_lock_wait(conn: Connection, timeout: float) -> contextlib.AbstractContextManager[None]:
+    assert timeout > _SHORT_WAIT_SECONDS, timeout
+    sql = "SET SESSION lock_wait_timeout = %s"
+    return temporarily(conn, sql, (_SHORT_WAIT_SECONDS,), (LOCK_WAIT_SECONDS,), timeout=timeout)

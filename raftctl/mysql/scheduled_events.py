@@ -11,8 +11,9 @@ from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, 
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.search import newest_first
 from raftctl.mysql.binlog.statements import Statement
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.session_settings import COLLATION
+from raftctl.mysql.connection.variables import global_privileges, gtid_purged
 from raftctl.mysql.write_gate import WriteGate
 
 _STATUSES: Final = {"ENABLED": EventStatus.ENABLED, "DISABLED": EventStatus.DISABLED}
@@ -44,8 +45,7 @@ class ScheduledEvent(NamedTuple):
 
 def can_see_events(conn: Connection) -> bool:
     """Whether the account has the privilege EVENT. Without it, MySQL lists no events and gives no error."""
-    grants = (str(next(iter(row.values()))).partition(" ON *.* TO ") for row in conn.query("SHOW GRANTS"))
-    return any(on and "EVENT" in granted.replace(",", " ").split() for granted, on, _ in grants)
+    return "EVENT" in global_privileges(conn)
 
 
 def read_list(conn: Connection) -> EventList:
@@ -77,7 +77,7 @@ def read_events(conn: Connection, name: EventName | None = None) -> list[Schedul
 
 def are_purged(conn: Connection, gtids: GTIDSet) -> bool:
     """Whether the binary log lacks some of these transactions."""
-    return bool(gtids & GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_purged")))
+    return bool(gtids & gtid_purged(conn))
 
 
 def schemas_ignore_case(conn: Connection) -> bool:
@@ -102,22 +102,13 @@ def set_status(
     if row["back"] != sql:
         raise MySQLError(f"its name or definer cannot be written in its character set {event.charset}")
     conn.execute("SET SESSION lock_wait_timeout = %s", (max(int(conn.timeout) - 1, 1),))
-    conn.execute("SET SESSION character_set_client = %s, collation_connection = %s", (event.charset, event.collation))
-    try:
+    charsets = "SET SESSION character_set_client = %s, collation_connection = %s"
+    with temporarily(conn, charsets, (event.charset, event.collation), ("utf8mb4", COLLATION)):
         (gate or conn).execute(cast("str", bytes.fromhex(row["code"])))  # PyMySQL sends bytes as they are
-    finally:
-        if conn.is_open:
-            conn.execute("SET SESSION character_set_client = utf8mb4, collation_connection = %s", (COLLATION,))
 
 
-@contextlib.contextmanager
-def unlogged(conn: Connection) -> Iterator[None]:
-    conn.execute("SET SESSION sql_log_bin = 0")
-    try:
-        yield
-    finally:
-        if conn.is_open:
-            conn.execute("SET SESSION sql_log_bin = 1")
+def unlogged(conn: Connection) -> contextlib.AbstractContextManager[None]:
+    return temporarily(conn, "SET SESSION sql_log_bin = %s", (0,), (1,))
 
 
 def _quoted(name: str) -> str:

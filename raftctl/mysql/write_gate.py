@@ -28,7 +28,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Argument, Connection, connect
+from raftctl.mysql.connection.client import Argument, Connection, connect, temporarily
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, ReadOnly
 from raftctl.mysql.connection.session_settings import WAIT_SECONDS
 from raftctl.mysql.connection.sessions import WATCHER, kill
@@ -96,7 +96,8 @@ class WriteGate:
         """Let `conn` alone write in the `with` block, and only to mysql.plugin. Raises LockWaitTimeout as `execute`."""
         self._await_no_other(_BACKUP, "a backup")
         self.spare.execute("LOCK TABLES mysql.plugin READ")
-        with _ended_if_idle(self.conn), ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
+        ended_if_idle = temporarily(self.conn, "SET SESSION wait_timeout = %s", (IDLE_SECONDS,), (WAIT_SECONDS,))
+        with ended_if_idle, ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
             locking = threads.submit(self.conn.execute, "LOCK TABLES mysql.plugin WRITE")
             try:
                 self._await(self.conn, _FOR_TABLE_LOCK, locking)
@@ -174,16 +175,6 @@ class WriteGate:
     def _blocked(self, what: str) -> LockWaitTimeout:
         text = f"{self.conn.endpoint}: {what} blocks the change of an account or a plugin"
         return LockWaitTimeout(text, hint="try again when it has ended")
-
-
-@contextlib.contextmanager
-def _ended_if_idle(conn: Connection) -> Iterator[None]:
-    conn.execute("SET SESSION wait_timeout = %s", (IDLE_SECONDS,))
-    try:
-        yield
-    finally:
-        if conn.is_open:
-            conn.execute("SET SESSION wait_timeout = %s", (WAIT_SECONDS,))
 
 
 @contextlib.contextmanager

@@ -64,15 +64,6 @@ class MemberHost(Protocol):
         """Wait until a process that received SIGSTOP has stopped."""
 
 
-class MemberNetwork(Protocol):
-    """A network in which each member has its own address.
-
-    Every call may raise HostError."""
-
-    def drop(self, directions: Iterable[tuple[str, str]]) -> None: ...
-    def heal(self) -> None: ...
-
-
 class AnySandbox(abc.ABC):
     """The base class of all sandboxes. `directory` holds the sandbox's state."""
 
@@ -109,8 +100,12 @@ class AnySandbox(abc.ABC):
         """Start a host that is off."""
 
     @abc.abstractmethod
-    def _require_network(self) -> MemberNetwork:
-        """Return the network. Raises UsageError if all members share one address."""
+    def _drop(self, directions: Iterable[tuple[str, str]]) -> None:
+        """Drop the packets of each (sender, receiver). Raises UsageError if all members share one address."""
+
+    @abc.abstractmethod
+    def heal(self) -> None:
+        """Undo every partition."""
 
     def has_cluster(self) -> bool:
         """False after `--no-bootstrap`, until somebody runs `bootstrap`."""
@@ -217,12 +212,7 @@ class AnySandbox(abc.ABC):
         """Drop all packets between `sides` (lists of members). Earlier partitions stay.
 
         `network.cuts` explains `one_way`, and what happens to members that are not listed."""
-        directions = cuts(self.layout.names, sides, one_way=one_way)
-        self._require_network().drop(directions)
-
-    def heal(self) -> None:
-        """Undo every partition."""
-        self._require_network().heal()
+        self._drop(cuts(self.layout.names, sides, one_way=one_way))
 
     # --- helpers ----------------------------------------------------------------------------------
 

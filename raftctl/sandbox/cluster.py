@@ -10,7 +10,7 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +26,7 @@ from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_SECONDS, AnySandbox, MemberHost, Target
+from raftctl.sandbox.containers import ContainerSandbox
 from raftctl.sandbox.distribution import MySQLDistribution, complaints, find_or_fetch
 from raftctl.sandbox.host import SandboxHost
 from raftctl.sandbox.layout import Layout, SandboxMember, Shape
@@ -158,6 +159,12 @@ class Sandbox(AnySandbox):
         what = f"port {taken[0]} of {member.name} is in use by a process that does not belong to this sandbox"
         raise HostError(what, hint="end that process, or create a new sandbox, which chooses other ports")
 
+    def _drop(self, directions: Iterable[tuple[str, str]]) -> None:
+        self._require_network().drop(directions)
+
+    def heal(self) -> None:
+        self._require_network().heal()
+
     def _require_network(self) -> NamespaceNetwork:
         if self._network is None:
             raise UsageError("partitions need network namespaces", hint="create a new sandbox with --network netns")
@@ -185,11 +192,7 @@ def open_sandbox(directory: Path) -> AnySandbox:
 
 
 def _sandbox(directory: Path, layout: Layout) -> AnySandbox:
-    if not layout.image:
-        return Sandbox(directory, layout)
-    from raftctl.sandbox.containers import ContainerSandbox
-
-    return ContainerSandbox(directory, layout)
+    return (ContainerSandbox if layout.image else Sandbox)(directory, layout)
 
 
 def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import io
-import os
 import re
 import shutil
 import sys
@@ -26,7 +25,8 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_SECONDS, AnySandbox, MemberHost
 from raftctl.sandbox.layout import CONTAINER_USER, KEY_FILE, KNOWN_HOSTS_FILE, Layout, SandboxMember
-from raftctl.sandbox.network import NOBODY
+from raftctl.sandbox.mysqld import write_private
+from raftctl.sandbox.network import HEAL_ARGUMENTS, drop_arguments
 from raftctl.waiting import Deadline
 
 if TYPE_CHECKING:
@@ -284,10 +284,7 @@ class ContainerSandbox(AnySandbox):
             return
         host = self.host(self.layout.names[0])
         host.run(["sh", "-c", "rm -f /root/key*; ssh-keygen -q -t ed25519 -N '' -C raftctl-sandbox -f /root/key"])
-        self._key().unlink(missing_ok=True)
-        descriptor = os.open(self._key(), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(host.run(["cat", "/root/key"]))
+        write_private(self._key(), host.run(["cat", "/root/key"]).decode())
         public = host.run(["cat", "/root/key.pub"])
         host.run(["rm", "/root/key", "/root/key.pub"])
         self._key(".pub").write_bytes(public)  # write this file last: if it exists, the private key exists too
@@ -312,23 +309,11 @@ class ContainerSandbox(AnySandbox):
     def _turn_on(self, host: MemberHost) -> None:
         self.host(host.name).power_on()
 
-    def _require_network(self) -> ContainerNetwork:
-        return ContainerNetwork(self)
-
-
-class ContainerNetwork:
-    """Simulates network partitions between containers by giving the sender a wrong ARP entry."""
-
-    def __init__(self, sandbox: ContainerSandbox) -> None:
-        self._sandbox = sandbox
-
-    def drop(self, directions: Iterable[tuple[str, str]]) -> None:
+    def _drop(self, directions: Iterable[tuple[str, str]]) -> None:
         for sender, receiver in sorted(directions):
-            address = self._sandbox.layout.member(receiver).address
-            entry = (address, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
-            self._sandbox.host(sender).run(["ip", "neigh", "replace", *entry])
+            self.host(sender).run(["ip", *drop_arguments(self.layout.member(receiver).address)])
 
     def heal(self) -> None:
-        for name in self._sandbox.layout.names:
-            if self._sandbox.host(name).is_on():
-                self._sandbox.host(name).run(["ip", "neigh", "flush", "dev", "eth0", "nud", "permanent"])
+        for host in map(self.host, self.layout.names):
+            if host.is_on():
+                host.run(["ip", *HEAL_ARGUMENTS])

@@ -23,6 +23,7 @@ from raftctl.errors import HostError, UsageError
 
 LOOPBACK = "127.0.0.1"
 NOBODY = "02:00:00:00:00:00"  # a locally administered hardware address that no interface uses
+HEAL_ARGUMENTS = ("neigh", "flush", "dev", "eth0", "nud", "permanent")  # of `ip`; they undo `drop_arguments`
 _OUTSIDE_HOST_NUMBER = 254  # this machine's address in the members' network
 _FIRST_HOST_NUMBER = 11
 _DEADLINE_SECONDS = 20.0
@@ -76,6 +77,11 @@ def cuts(members: Sequence[str], sides: Sequence[Sequence[str]], *, one_way: boo
     if not dropped:
         raise UsageError("a network partition cannot have all members on the same side", hint="name fewer members")
     return dropped
+
+
+def drop_arguments(receiver: str) -> tuple[str, ...]:
+    """Return the arguments of `ip` with which a host loses its packets to the address `receiver`."""
+    return "neigh", "replace", receiver, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent"
 
 
 class NamespaceNetwork:
@@ -148,13 +154,12 @@ class NamespaceNetwork:
     def drop(self, directions: Iterable[tuple[str, str]]) -> None:
         """Drop all packets for each (sender, receiver) pair. Earlier pairs stay blocked."""
         for sender, receiver in sorted(directions):
-            entry = (self.address(receiver), "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
-            _ip("-n", self.namespace(sender), "neigh", "replace", *entry)
+            _ip("-n", self.namespace(sender), *drop_arguments(self.address(receiver)))
 
     def heal(self) -> None:
         """Stop dropping packets. TCP connections continue with their next retransmission."""
         for member in self._members:
-            _ip("-n", self.namespace(member), "neigh", "flush", "dev", "eth0", "nud", "permanent")
+            _ip("-n", self.namespace(member), *HEAL_ARGUMENTS)
 
 
 def free_subnet(seed: int) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 from pathlib import Path
 from typing import Final
@@ -20,6 +19,7 @@ from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
 from raftctl.sandbox.layout import CLUSTER, Shape, exists, load
+from raftctl.sandbox.mysqld import write_private
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
 
@@ -63,9 +63,7 @@ def _create_application(sandbox: AnySandbox, cluster: ClusterInventory) -> None:
     password = secrets.token_urlsafe(18) + "-aA1"  # validate_password may want each kind of character
     create_application(cluster, database=APPLICATION, user=APPLICATION, password=Secret(password))
     text = f"[client]\nuser={APPLICATION}\npassword={password}\ndatabase={APPLICATION}\n"
-    descriptor = os.open(sandbox.option_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(descriptor, "w") as file:
-        file.write(text)
+    write_private(sandbox.option_file, text)
 
 
 def create_application(cluster: ClusterInventory, *, database: str, user: str, password: Secret) -> None:

@@ -12,15 +12,14 @@ from typing import Final
 import msgspec
 
 from raftctl.bootstrap.checks.hook_programs import HookProgram, inspect_hooks
-from raftctl.bootstrap.checks.script import run_python
+from raftctl.bootstrap.checks.script import ask_hosts, error_text, run_python
 from raftctl.bootstrap.checks.service import ServiceFacts, read_service
 from raftctl.bootstrap.checks.startup import Startup, read_startup
 from raftctl.bootstrap.credentials.cluster_ca import days_left, without_chain
 from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.system import Platform, read_platform
-from raftctl.client.api import in_parallel
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
-from raftctl.errors import HostError, LaterFormatError, MySQLError, RaftctlError, UsageError
+from raftctl.errors import HostError, LaterFormatError, MySQLError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.locate import NotLocated, locate
 from raftctl.hosts.reach import reach, services_of
@@ -175,8 +174,7 @@ def gather_all(
     """Collect the facts about all hosts in parallel.
 
     A host that takes longer than `timeout` seconds gets an error."""
-    hosts = {host.name: host for host in cluster.hosts}
-    answers = in_parallel(hosts, lambda host: gather_facts(cluster, host, secrets, admin_password), timeout)
+    answers = ask_hosts(cluster.hosts, lambda host: gather_facts(cluster, host, secrets, admin_password), timeout)
     return {n: HostFacts(name=n, error=found) if isinstance(found, str) else found for n, found in answers.items()}
 
 
@@ -188,11 +186,11 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
         try:
             host = locate(machine, host)
         except NotLocated as error:
-            found.mysql_error, found.mysql_hint = _plain(error, host), error.hint
+            found.mysql_error, found.mysql_hint = error_text(error, host), error.hint
         if not host.services:
             found.platform = read_platform(machine, host)
     except HostError as error:
-        found.error, found.hint = _plain(error, host), error.hint
+        found.error, found.hint = error_text(error, host), error.hint
         return found
     _read_services(host, found)
     _read_config(host, machine, found)
@@ -205,7 +203,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
         try:
             found.startup = read_startup(machine, host.mysql_socket, found.state.variables)
         except HostError as error:
-            found.startup_error = _plain(error, host)
+            found.startup_error = error_text(error, host)
     if found.mysql is not None:
         found.mysql = msgspec.structs.replace(found.mysql, plugin_files=_plugin_files(machine, found.mysql))
     bound = found.mysql.variables.get("bind_address", "*") if found.mysql is not None else "*"
@@ -219,7 +217,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
         datadir = [found.mysql.variables["datadir"]] if found.mysql is not None else []
         found.measures = measure(machine, [host.directory, *datadir])
     except HostError as error:
-        found.measures_error = _plain(error, host)
+        found.measures_error = error_text(error, host)
     return found
 
 
@@ -228,14 +226,11 @@ def gather_members(hosts: Collection[InventoryHost], secrets: Secrets) -> dict[s
 
     Leaves out a server that does not answer, and one without that account, because it is no member."""
 
-    def read(host: InventoryHost) -> ServerFacts | str:
-        try:
-            with log_in(own_endpoint(host, secrets)) as conn:
-                return mysql_facts(conn, is_admin=False, own_account=True)
-        except RaftctlError as error:
-            return str(error)
+    def read(host: InventoryHost) -> ServerFacts:
+        with log_in(own_endpoint(host, secrets)) as conn:
+            return mysql_facts(conn, is_admin=False, own_account=True)
 
-    answers = in_parallel({host.name: host for host in hosts}, read, _MEMBERS_SECONDS)
+    answers = ask_hosts(hosts, read, _MEMBERS_SECONDS)
     return {name: found for name, found in answers.items() if not isinstance(found, str)}
 
 
@@ -255,7 +250,7 @@ def _read_unit(host: InventoryHost, machine: Host, found: HostFacts) -> Inventor
     try:
         found.service = read_service(machine, host, found.mysql.variables, found.platform.program)
     except HostError as error:
-        found.services_error, found.hint = _plain(error, host), error.hint
+        found.services_error, found.hint = error_text(error, host), error.hint
     return host.found(mysql_port=int(found.mysql.variables.get("port") or 0) or host.mysql_port)
 
 
@@ -263,7 +258,7 @@ def _read_services(host: InventoryHost, found: HostFacts) -> None:
     try:
         found.controller_active = services_of(host).is_active(Unit.CONTROLLER, timeout=CALL_SECONDS)
     except HostError as error:
-        found.services_error, found.hint = _plain(error, host), error.hint
+        found.services_error, found.hint = error_text(error, host), error.hint
         return
     if not found.controller_active:
         ports = {"raftctl_raft_port": host.raft_port, "raftctl_api_port": host.api_port}
@@ -284,7 +279,7 @@ def _read_config(host: InventoryHost, machine: Host, found: HostFacts) -> None:
         data, secrets, pending, log_owner, certificate, authorities = map(machine.read_file, paths)
         config = parse_config(data, name=layout.config) if data is not None else None
     except (HostError, UsageError) as error:
-        found.config_error, found.config_hint = _plain(error, host), error.hint
+        found.config_error, found.config_hint = error_text(error, host), error.hint
         return
     found.config, found.restart_pending = config, pending is not None
     try:
@@ -322,11 +317,6 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
     except MySQLError as error:
         found.mysql_error, found.mysql_hint = str(error), error.hint
         found.mysql_denied = isinstance(error, AccessDenied)
-
-
-def _plain(error: RaftctlError, host: InventoryHost) -> str:
-    """Remove the host's name from the error message: `Finding.host` already shows it."""
-    return str(error).removeprefix(f"{host.name}: ")
 
 
 # Find a host's own addresses, for a mysqld that listens only on loopback. Bootstrap adds these addresses to

@@ -25,7 +25,7 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
 from raftctl.mysql.requirements.replication import own_filters
 from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
-from raftctl.mysql.requirements.table import CAN_WAIT, RESTART, violations
+from raftctl.mysql.requirements.table import CAN_WAIT, violations
 from raftctl.status.issues import CERTIFICATE_WARNING_DAYS
 
 CLOCKS_APART_SECONDS: Final = 1.0
@@ -334,7 +334,7 @@ def check_server(server: Server, others: Others, *, is_planned: bool, is_lenient
     findings = []
     for violation in violated:
         row = violation.requirement
-        if row.consequence is Consequence.REPAIR and (is_planned or violation.fix == RESTART):
+        if row.consequence is Consequence.REPAIR and (is_planned or violation.needs_only_restart):
             continue  # the plan of bootstrap reports these, also in `doctor`
         may_fail = row.name in STOP_BOOTSTRAP or row.consequence is Consequence.REPAIR or not is_lenient
         severity = _severity(violation, server) if may_fail else Severity.WARN

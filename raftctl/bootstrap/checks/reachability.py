@@ -8,8 +8,7 @@ from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
-from raftctl.client.api import in_parallel
+from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, run_python
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 
@@ -61,7 +60,7 @@ def check_reachability(cluster: ClusterInventory, facts: Mapping[str, HostFacts]
         ]
         return found or [passed(host.name, "network", "reaches the other members")]
 
-    answers = in_parallel({host.name: host for host in cluster.hosts}, check, 2 * SCRIPT_SECONDS)
+    answers = ask_hosts(cluster.hosts, check, 2 * SCRIPT_SECONDS)
     return [
         finding
         for name, answer in answers.items()

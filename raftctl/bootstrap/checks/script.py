@@ -1,15 +1,17 @@
-"""Run a Python script on a host that may not have raftctl yet."""
+"""Ask hosts that may not have raftctl yet: with a Python script, and all at once."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeVar
 
 import msgspec
 
+from raftctl.client.api import in_parallel
 from raftctl.cluster.codec import from_json
-from raftctl.errors import HostError
+from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import Host, python_command
+from raftctl.inventory.model import InventoryHost
 
 T = TypeVar("T")
 SCRIPT_SECONDS: Final = 10.0
@@ -28,3 +30,20 @@ def run_python(machine: Host, script: str, arguments: Sequence[str], kind: type[
             causes=[error],
             hint="check the login scripts on that host: they must print nothing in a non-interactive shell",
         ) from None
+
+
+def ask_hosts(hosts: Iterable[InventoryHost], ask: Callable[[InventoryHost], T], timeout: float) -> dict[str, T | str]:
+    """Call `ask` for all hosts at once. One that fails, or takes more than `timeout` seconds, gets an error text."""
+
+    def answer(host: InventoryHost) -> T | str:
+        try:
+            return ask(host)
+        except RaftctlError as error:
+            return error_text(error, host)
+
+    return in_parallel({host.name: host for host in hosts}, answer, timeout)
+
+
+def error_text(error: RaftctlError, host: InventoryHost) -> str:
+    """Remove the host's name from the error message: `Finding.host` already shows it."""
+    return str(error).removeprefix(f"{host.name}: ")

@@ -10,9 +10,9 @@ import msgspec
 
 from raftctl.bootstrap import vip_on_host
 from raftctl.bootstrap.checks.finding import Finding, failure, failures, passed, warning
+from raftctl.bootstrap.checks.script import ask_hosts
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.vip_on_host import Survey
-from raftctl.client.api import in_parallel
 from raftctl.cluster.state import MemberRole, Settings
 from raftctl.errors import HostError
 from raftctl.hosts.vip_survey import INTERFACE, LISTENING, PRIVILEGES
@@ -49,14 +49,11 @@ def check_vip(cluster: ClusterInventory, settings: Settings, known: Situation) -
     if not settings.vip_address:
         return []
 
-    def look(host: InventoryHost) -> Survey | str:
-        try:
-            return vip_on_host.survey(host, settings, probes=not known.newcomer and host.role is MemberRole.DATA)
-        except HostError as error:
-            return str(error).removeprefix(f"{host.name}: ")
+    def look(host: InventoryHost) -> Survey:
+        return vip_on_host.survey(host, settings, probes=not known.newcomer and host.role is MemberRole.DATA)
 
-    hosts = {host.name: host for host in cluster.hosts if host.has_mysql and known.newcomer in ("", host.name)}
-    return list(judge(cluster, settings.vip_address, in_parallel(hosts, look, 2 * vip_on_host.COMMAND_SECONDS), known))
+    hosts = [host for host in cluster.hosts if host.has_mysql and known.newcomer in ("", host.name)]
+    return list(judge(cluster, settings.vip_address, ask_hosts(hosts, look, 2 * vip_on_host.COMMAND_SECONDS), known))
 
 
 def check_running(cluster: ClusterInventory, *, primary: str, plans: Mapping[str, ServerPlan]) -> list[Finding]:

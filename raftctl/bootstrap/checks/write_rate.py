@@ -14,8 +14,7 @@ import msgspec
 
 from raftctl.bootstrap.checks.finding import Finding, passed, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
-from raftctl.client.api import in_parallel
+from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, error_text, run_python
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS
 from raftctl.cluster.facts import MemberFacts
@@ -23,7 +22,7 @@ from raftctl.cluster.state import Engine, MemberRole, Settings
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach
-from raftctl.inventory.model import ClusterInventory
+from raftctl.inventory.model import ClusterInventory, InventoryHost
 
 CHECK: Final = "fsync"
 # A transaction that changes four rows, as in sysbench's oltp_write_only: GTID, BEGIN, four times a table map and a
@@ -126,14 +125,14 @@ def check_write_rate(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
     # The source compresses, and any member may be the source.
     is_compressed = all(variables.get("binlog_transaction_compression") == "ON" for variables in servers.values())
 
-    def measure(name: str) -> Disk | str:
-        host, directory = cluster.host(name), relay_log_directory(servers[name])
+    def measure(host: InventoryHost) -> Disk | str:
+        directory = relay_log_directory(servers[host.name])
         try:
             return Disk(directory, measure_fsync(reach(host), host.mysql_socket, directory), is_compressed)
         except HostError as error:
-            return f"{directory}: {str(error).removeprefix(f'{name}: ')}"
+            return f"{directory}: {error_text(error, host)}"
 
-    disks = in_parallel({name: name for name in servers}, measure, 2 * SCRIPT_SECONDS)
+    disks = ask_hosts(map(cluster.host, servers), measure, 2 * SCRIPT_SECONDS)
     settings = _running_settings(cluster, facts) if has_cluster else cluster.settings
     mode = settings.acknowledge_from if settings and settings.durability != "async" else None
     return list(judge(cluster.name, disks, acknowledge_from=mode, has_cluster=has_cluster))

@@ -28,6 +28,7 @@ from raftctl.mysql.binlog.events import (
     parse_gtid,
     parse_gtid_set,
 )
+from raftctl.mysql.observe.files import ServerFiles
 from raftctl.waiting import Deadline
 
 MAGIC = b"\xfebin"
@@ -300,17 +301,18 @@ def read_index(index: Path, *, owner: int | None) -> list[str]:
     return [name for name in names if name]
 
 
-def binlog_files(index: Path, datadir: Path, *, owner: int | None) -> list[Path]:
+def binlog_files(files: ServerFiles) -> list[Path]:
     """Return a server's binary log files, oldest first; at least one.
 
     Raises BinlogError."""
+    index = Path(files.binlog_index)
     try:
-        names = read_index(index, owner=owner)
+        names = read_index(index, owner=files.owner)
     except OSError as error:
         raise _not_read(index, error) from None
     if not names:
         raise BinlogError(index, Unreadable.NO_FILE, "lists no binary log")
-    return [datadir / name for name in names]
+    return [Path(files.datadir, name) for name in names]
 
 
 def _not_read(path: Path, error: OSError) -> BinlogError:

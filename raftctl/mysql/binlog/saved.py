@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO, Final
 
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.durable_file import sync_directory
+from raftctl.durable_file import replacing
 from raftctl.mysql.binlog.reader import MAGIC, BinlogError, Unreadable, binlog_files, has, open_binlog
 from raftctl.mysql.observe.files import ServerFiles
 
@@ -30,25 +29,12 @@ class Saved(msgspec.Struct, frozen=True):
     gtids: GTIDSet
 
 
-@contextlib.contextmanager
-def new_copy(directory: Path, name: str) -> Iterator[BinaryIO]:
+def new_copy(directory: Path, name: str) -> contextlib.AbstractContextManager[BinaryIO]:
     """Create a file to back up transactions before raftctl removes them from a server.
 
     The file appears, synced to disk, only if the `with` block ends without an error. Raises OSError."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    draft = directory / f".{name}.tmp"
-    draft.unlink(missing_ok=True)
-    draft.touch(mode=0o600)
-    try:
-        with draft.open("wb") as out:
-            yield out
-            out.flush()
-            os.fsync(out.fileno())
-    except BaseException:
-        draft.unlink(missing_ok=True)
-        raise
-    draft.replace(directory / name)
-    sync_directory(directory)
+    return replacing(directory / name, mode=0o600)
 
 
 def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path, *, second_group: int = 0) -> Saved:
@@ -112,7 +98,7 @@ def _files_with(files: ServerFiles, gtids: GTIDSet) -> list[Path]:
     Each file begins with the GTIDs of all earlier files, so this reads no transactions."""
     found: list[Path] = []
     after: GTIDSet | None = None  # the GTIDs of this file and all earlier ones
-    for path in reversed(binlog_files(Path(files.binlog_index), Path(files.datadir), owner=files.owner)):
+    for path in reversed(binlog_files(files)):
         with open_binlog(path, owner=files.owner) as binlog:
             here = gtids - binlog.previous if after is None else (gtids & after) - binlog.previous
             after = binlog.previous

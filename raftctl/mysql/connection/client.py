@@ -10,7 +10,6 @@ import re
 import select
 import socket
 import ssl
-import struct
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -35,7 +34,7 @@ from raftctl.mysql.connection.errors import (
     UnknownServer,
 )
 from raftctl.secret import Secret
-from raftctl.socket_owner import ForeignSocket, require_mysqld
+from raftctl.socket_owner import ForeignSocket, peer_credentials, require_mysqld
 from raftctl.waiting import Deadline, wait_until
 
 Row = dict[str, Any]
@@ -44,8 +43,6 @@ Argument = str | int | float | Secret | None
 
 _POLL_SECONDS = 0.002
 _SERVER_LOST = 2013  # CR_SERVER_LOST
-_CREDENTIALS = struct.Struct("3i")  # ucred: process, user, group
-
 _PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
 
 _HEAVY = "cryptography"
@@ -194,9 +191,7 @@ class Connection:
             return 0, 0, 0
         if self._session._sock.family != socket.AF_UNIX:
             return self.listener
-        found = self._session._sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        pid, user, group = _CREDENTIALS.unpack(found)
-        return pid, user, group
+        return peer_credentials(self._session._sock)
 
     def server_certificates(self) -> tuple[bytes, ...]:
         """Return the server's certificate and then its issuers, in DER. Needs TLS."""
@@ -230,6 +225,19 @@ class Connection:
         except BaseException:
             self.close()  # interrupted before the whole answer was read
             raise
+
+
+@contextlib.contextmanager
+def temporarily(
+    conn: Connection, sql: str, during: Sequence[Argument], after: Sequence[Argument], *, timeout: float | None = None
+) -> Iterator[None]:
+    """Run a SET with the arguments `during`. After the `with` block, run it with `after`, if the session is open."""
+    conn.execute(sql, during, timeout=timeout)
+    try:
+        yield
+    finally:
+        if conn.is_open:
+            conn.execute(sql, after, timeout=timeout)
 
 
 def connect(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: float = 5.0) -> Connection:
@@ -271,8 +279,7 @@ def _listener(endpoint: Endpoint) -> tuple[int, int, int] | None:
         raw.setblocking(False)
         raw.connect(endpoint.unix_socket)
         require_mysqld(raw, endpoint.unix_socket, endpoint.unit)
-        pid, user, group = _CREDENTIALS.unpack(raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
-        return pid, user, group
+        return peer_credentials(raw)
     return None
 
 

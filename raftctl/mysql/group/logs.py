@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -92,7 +91,7 @@ def logged_since(files: ServerFiles, origin: int) -> GTIDSet:
 
     Raises BinlogError, OSError."""
     since, found = origin // ORIGINS_PER_SECOND, GTIDSet()
-    for path in reversed(binlog_files(Path(files.binlog_index), Path(files.datadir), owner=files.owner)):
+    for path in reversed(binlog_files(files)):
         with open_binlog(path, owner=files.owner) as binlog:
             # Once one is new enough, all later ones count: a session can set its own clock.
             created = binlog.time_at(len(MAGIC))

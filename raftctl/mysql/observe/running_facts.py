@@ -15,6 +15,7 @@ from raftctl.cluster.names import join_address
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
+from raftctl.mysql.replication.replica import replica_status
 
 IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
 LOSSY: Final = "replica_type_conversions = ALL_LOSSY"
@@ -90,8 +91,8 @@ def read_settings(conn: Connection) -> ServerFacts:
 
 def ignored_server_ids(conn: Connection) -> set[str]:
     """Return IGNORE_SERVER_IDS as filters. MySQL 8.3 and later refuse it together with GTIDs."""
-    rows = [row for row in conn.query("SHOW REPLICA STATUS") if not row["Channel_Name"]]
-    return {f"IGNORE_SERVER_IDS = {ids}" for row in rows if (ids := row["Replicate_Ignore_Server_Ids"])}
+    ids = replica_status(conn).get("Replicate_Ignore_Server_Ids")
+    return {f"IGNORE_SERVER_IDS = {ids}"} if ids else set()
 
 
 def read_only_schemas(conn: Connection) -> int:

@@ -15,12 +15,14 @@ from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, OPTIONAL_PRIVILEGES, is_own, policy_privileges
 from raftctl.mysql.connection.certificates import read_certificate
-from raftctl.mysql.connection.client import Connection, Row, connect
+from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import AccessDenied, StatementTimeout
+from raftctl.mysql.connection.variables import column, global_privileges, gtid_executed, gtid_purged, pairs
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.readers import read_all
 from raftctl.mysql.replication.clone import is_cloning
+from raftctl.mysql.replication.replica import replica_status
 from raftctl.mysql.server_config import METADATA_LOCKS
 
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
@@ -31,7 +33,6 @@ REPLICATION_FILTERS = frozenset(
 )
 _WITHOUT_DATA = _SYSTEM_SCHEMAS - {"mysql"}
 _BINLOG_STATUS_SECONDS = 2.0
-_GLOBAL_GRANT = re.compile(r"GRANT ([A-Z_, ]+) ON \*\.\* TO ")
 _RULE = re.compile(r"\([^)]*\)|[^,]+")  # a rule of replicate_rewrite_db is a pair: (from,to)
 _STATUS = """('Ssl_server_not_after', 'Innodb_redo_log_enabled',
   'Rpl_semi_sync_source_clients', 'Rpl_semi_sync_master_clients',
@@ -138,7 +139,7 @@ def mysql_facts(
 
 def _of_unsupported(conn: Connection, version: str) -> ServerFacts:
     """Return enough to name the version as the cause. The other queries would fail with misleading errors."""
-    facts = bare_facts(version, _named(conn, "SHOW GLOBAL VARIABLES"))
+    facts = bare_facts(version, pairs(conn, "SHOW GLOBAL VARIABLES"))
     return msgspec.structs.replace(facts, tls=False, own_account=False)
 
 
@@ -160,7 +161,7 @@ def bare_facts(version: str, variables: dict[str, str]) -> ServerFacts:
 
 def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts:
     variables = global_variables(conn)
-    status = _named(conn, f"SHOW GLOBAL STATUS WHERE Variable_name IN {_STATUS}")
+    status = pairs(conn, f"SHOW GLOBAL STATUS WHERE Variable_name IN {_STATUS}")
     plugins = {row["name"]: Plugin(row["kind"], row["library"] or "") for row in conn.query(_PLUGINS)}
     channels = tuple(ReplicationChannel(*row.values()) for row in conn.query(_CHANNELS))
     versions = variables["tls_version"].lower()
@@ -172,13 +173,13 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         version=variables["version"],
         server_uuid=variables["server_uuid"],
         variables=variables,
-        dynamic=_column(
+        dynamic=column(
             conn, "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE VARIABLE_SOURCE = 'DYNAMIC'"
         ),
         plugins=frozenset(plugins),
         # SHOW GLOBAL VARIABLES truncates values to 1024 characters
-        gtid_executed=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed")),
-        gtid_purged=GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_purged")),
+        gtid_executed=gtid_executed(conn),
+        gtid_purged=gtid_purged(conn),
         tables=user_tables(conn) if is_admin else None,
         tls=tls,
         verifiable=bool(certificate.authority),
@@ -192,7 +193,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         group=None if view.state is GroupState.OFFLINE else view,
         group_received=view.gtid_received,
         plugin_details=plugins,
-        disabled_plugins=_column(
+        disabled_plugins=column(
             conn, "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'DISABLED'"
         ),
         replication_filters=_replication_filters(conn, variables),
@@ -205,7 +206,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         # Without a keyring, this question leaves a warning in the error log. So members are not asked again.
         has_keyring=None if own_account else _has_keyring(conn, plugins, variables),
         outside_directories=_outside_directories(conn, variables["datadir"]),
-        anonymous_hosts=tuple(sorted(_column(conn, "SELECT host FROM mysql.user WHERE user = ''"))),
+        anonymous_hosts=tuple(sorted(column(conn, "SELECT host FROM mysql.user WHERE user = ''"))),
         enabled_events=tuple(row["name"] for row in conn.query(_EVENTS)),
         prepared_xa=_prepared_xa(conn) if is_admin else 0,
         exempting_roles=_exempting_roles(conn, variables.get("mandatory_roles", "")) if is_admin else (),
@@ -214,7 +215,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
 
 def global_variables(conn: Connection) -> dict[str, str]:
     """Return all global variables, and the effect of two options of performance_schema that have no variable."""
-    found = _named(conn, "SHOW GLOBAL VARIABLES")
+    found = pairs(conn, "SHOW GLOBAL VARIABLES")
     row = conn.query(  # without performance_schema, both tables are empty
         "SELECT (SELECT ENABLED FROM performance_schema.setup_instruments WHERE NAME = %s) AS locks,"
         " (SELECT ENABLED FROM performance_schema.setup_consumers WHERE NAME = 'global_instrumentation') AS anything",
@@ -234,8 +235,8 @@ def _replication_filters(conn: Connection, variables: Mapping[str, str]) -> tupl
         rows = conn.query(f"{columns}.replication_applier_global_filters")
         rows += conn.query(f"{columns}.replication_applier_filters WHERE CHANNEL_NAME = ''")
         lists = [(row["FILTER_NAME"], row["FILTER_RULE"]) for row in rows]
-    elif channel := [row for row in conn.query("SHOW REPLICA STATUS") if not row["Channel_Name"]]:
-        lists = [(name, rules) for name, rules in channel[0].items() if name.lower() in REPLICATION_FILTERS]
+    elif channel := replica_status(conn):
+        lists = [(name, rules) for name, rules in channel.items() if name.lower() in REPLICATION_FILTERS]
     else:
         return None
     return split_rules(lists)
@@ -276,13 +277,13 @@ def _has_keyring(conn: Connection, plugins: Mapping[str, Plugin], variables: Map
         return True
     if variables.get("performance_schema") != "ON":
         return None
-    status = _named(conn, "SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status")
+    status = pairs(conn, "SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status")
     return status.get("Component_status") == "Active"
 
 
 def _outside_directories(conn: Connection, datadir: str) -> tuple[str, ...]:
     """Undo tablespaces do not count: CLONE puts them into the recipient's own directory."""
-    paths = _column(conn, "SELECT PATH FROM information_schema.INNODB_DATAFILES WHERE PATH LIKE '/%.ibd'")
+    paths = column(conn, "SELECT PATH FROM information_schema.INNODB_DATAFILES WHERE PATH LIKE '/%.ibd'")
     return tuple(sorted({posixpath.dirname(path) for path in paths if not path.startswith(datadir)}))
 
 
@@ -291,19 +292,18 @@ def _exempting_roles(conn: Connection, mandatory_roles: str) -> tuple[str, ...]:
     for role in filter(None, map(str.strip, mandatory_roles.split(","))):
         user, _, host = (part.strip("`'\"") for part in role.partition("@"))
         try:
-            grants = _column_of(conn.query("SHOW GRANTS FOR %s@%s", (user, host or "%")))
+            held = global_privileges(conn, (user, host or "%"))
         except MySQLError:  # the role does not exist, or the DBA's account may not look
             if not conn.is_open:
                 raise
             continue
-        held = {name.strip() for line in grants if (grant := _GLOBAL_GRANT.match(line)) for name in grant[1].split(",")}
-        if held & {"CONNECTION_ADMIN", "SUPER"}:
+        if held.keys() & {"CONNECTION_ADMIN", "SUPER"}:
             found.append(role)
     return tuple(found)
 
 
 def _prepared_xa(conn: Connection) -> int:
-    may_list = _has_grant_tables(conn) and "XA_RECOVER_ADMIN" in _privileges(conn)
+    may_list = _has_grant_tables(conn) and "XA_RECOVER_ADMIN" in global_privileges(conn)
     return len(conn.query("XA RECOVER CONVERT XID")) if may_list else 0
 
 
@@ -332,8 +332,8 @@ def _is_unused(conn: Connection) -> bool:
     """Whether the server contains only what its installation created.
 
     A new server can have GTIDs: MySQL 9.7 starts with gtid_mode ON, and a package's script creates an account."""
-    schemas = _column(conn, "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA")
-    users = _column(conn, "SELECT user AS user FROM mysql.user")
+    schemas = column(conn, "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA")
+    users = column(conn, "SELECT user AS user FROM mysql.user")
     return schemas <= _SYSTEM_SCHEMAS and {user for user in users if not is_own(user)} <= _INSTALLED_ACCOUNTS
 
 
@@ -341,7 +341,7 @@ def missing_privileges(conn: Connection, needed: Collection[str]) -> tuple[str, 
     """Return the `needed` global privileges that this session cannot grant. Its active roles count."""
     if not _has_grant_tables(conn):
         return ()
-    held = _privileges(conn)
+    held = global_privileges(conn)
     return tuple(privilege for privilege in (*needed, *policy_privileges(conn)) if not held.get(privilege))
 
 
@@ -353,25 +353,3 @@ def optional_privileges(conn: Connection) -> tuple[str, ...]:
 
 def _has_grant_tables(conn: Connection) -> bool:
     return not str(conn.scalar("SELECT CURRENT_USER()")).startswith("skip-grants")
-
-
-def _privileges(conn: Connection) -> dict[str, bool]:
-    """Return the session's global privileges, each with whether it can grant it."""
-    held: dict[str, bool] = {}
-    for line in _column(conn, "SHOW GRANTS"):
-        if grant := _GLOBAL_GRANT.match(line):
-            for privilege in map(str.strip, grant[1].split(",")):
-                held[privilege] = held.get(privilege, False) or line.endswith(" WITH GRANT OPTION")
-    return held
-
-
-def _named(conn: Connection, sql: str) -> dict[str, str]:
-    return dict(tuple(row.values()) for row in conn.query(sql))
-
-
-def _column(conn: Connection, sql: str) -> frozenset[str]:
-    return _column_of(conn.query(sql))
-
-
-def _column_of(rows: Iterable[Row]) -> frozenset[str]:
-    return frozenset(next(iter(row.values())) for row in rows)

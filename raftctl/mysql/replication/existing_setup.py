@@ -17,10 +17,19 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import changing_accounts, changing_plugins, is_own, unlogged_and_writable
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
+from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.observe.server_facts import global_variables
 from raftctl.mysql.option_files import current_name
-from raftctl.mysql.replication.replica import applier_state, receiver_state, start_applier, start_receiver, stop_replica
+from raftctl.mysql.replication.replica import (
+    STOP_RECEIVER,
+    applier_state,
+    receiver_state,
+    replica_status,
+    start_applier,
+    start_receiver,
+    stop_replica,
+)
 from raftctl.mysql.server_config import PLUGINS
 from raftctl.mysql.write_gate import WriteGate
 from raftctl.secret import Secret
@@ -93,15 +102,15 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_state(conn: Connection) -> RunState:
-    status = _by_current_name(_pairs(conn, "SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%'"))
-    sources = _pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_SOURCE FROM performance_schema.variables_info")
-    replica = next((row for row in conn.query("SHOW REPLICA STATUS") if not row["Channel_Name"]), None)
+    status = _by_current_name(pairs(conn, "SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%'"))
+    sources = pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_SOURCE FROM performance_schema.variables_info")
+    replica = replica_status(conn)
     return RunState(
         variables=_by_current_name(global_variables(conn)),
         dynamic=frozenset(current_name(name) for name, source in sources.items() if source == "DYNAMIC"),
-        persisted=_pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.persisted_variables"),
+        persisted=pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.persisted_variables"),
         plugins=loaded_plugins(conn),
-        has_source=replica is not None,
+        has_source=bool(replica),
         receiver=receiver_state(conn),
         applies=applier_state(conn) == "ON",
         applier_error=replica["Last_SQL_Error"] if replica else "",
@@ -110,16 +119,12 @@ def read_state(conn: Connection) -> RunState:
     )
 
 
-def _pairs(conn: Connection, sql: str) -> dict[str, str]:
-    return dict(tuple(row.values()) for row in conn.query(sql))
-
-
 def _by_current_name(values: Mapping[str, str]) -> dict[str, str]:
     return {current_name(name): value for name, value in values.items()}
 
 
 def loaded_plugins(conn: Connection) -> frozenset[str]:
-    found = _pairs(conn, "SELECT PLUGIN_NAME, PLUGIN_STATUS FROM information_schema.PLUGINS")
+    found = pairs(conn, "SELECT PLUGIN_NAME, PLUGIN_STATUS FROM information_schema.PLUGINS")
     return frozenset(name for name in LIBRARIES if found.get(name) == "ACTIVE")
 
 
@@ -130,7 +135,7 @@ def set_variables(conn: Connection, wanted: Mapping[str, str]) -> None:
     """Run SET GLOBAL, in this order, for each variable that exists and has another value.
 
     Stops the applier meanwhile if a variable needs that."""
-    found = _pairs(conn, "SHOW GLOBAL VARIABLES")
+    found = pairs(conn, "SHOW GLOBAL VARIABLES")
     names = {current_name(name): name for name in found} | {name: name for name in found}
     differing = {names[name]: value for name, value in wanted.items() if found.get(names.get(name, ""), value) != value}
     pauses = bool(_NEED_NO_APPLIER & differing.keys()) and applier_state(conn) == "ON"
@@ -147,7 +152,7 @@ def set_variables(conn: Connection, wanted: Mapping[str, str]) -> None:
 
 def persist(conn: Connection, values: Mapping[str, str]) -> None:
     """Store values for the next start. Skips variables that the server does not have."""
-    found = _pairs(conn, "SHOW GLOBAL VARIABLES")
+    found = pairs(conn, "SHOW GLOBAL VARIABLES")
     for name, value in values.items():
         if known := next((one for one in (name, current_name(name)) if one in found), None):
             _assign(conn, "PERSIST_ONLY", known, value)
@@ -174,7 +179,7 @@ def _checked(name: str) -> str:
 
 def registered_plugins(conn: Connection) -> frozenset[str]:
     """Return the plugins that mysqld loads because of INSTALL PLUGIN, and not because of an option."""
-    return frozenset(row["name"] for row in conn.query("SELECT name AS name FROM mysql.plugin"))
+    return column(conn, "SELECT name AS name FROM mysql.plugin")
 
 
 def set_plugins(
@@ -272,7 +277,7 @@ def _login(options: SourceOptions | None) -> list[Any]:
 
 def pause_receiver(conn: Connection) -> None:
     if receiver_state(conn) != "OFF":
-        conn.execute("STOP REPLICA IO_THREAD FOR CHANNEL ''", timeout=STOP_SECONDS)
+        conn.execute(STOP_RECEIVER, timeout=STOP_SECONDS)
 
 
 def resume_replication(conn: Connection, before: RunState) -> None:

@@ -128,6 +128,11 @@ def applier_state(conn: Connection) -> str:
     return conn.scalar(query) or "OFF"
 
 
+def replica_status(conn: Connection) -> Row:
+    """Return the default channel's row of SHOW REPLICA STATUS; an empty one if the server has no source."""
+    return next((row for row in conn.query("SHOW REPLICA STATUS") if not row["Channel_Name"]), {})
+
+
 def unapplied(conn: Connection) -> GTIDSet:
     """Return the received transactions that are not executed yet.
 

@@ -11,16 +11,14 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from raftctl.cluster.state import Engine, MemberRole
+from raftctl.mysql.replication.existing_setup import LIBRARIES
 from raftctl.mysql.requirements.row import REFUSE, REPAIR, WARN, Others, Section, Server
-from raftctl.mysql.server_config import PLUGINS
 
 ROWS: Final = Section("Equal or unique on all members")
 
 _Read = Callable[[Server], object]
 _UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _SIZE: Final = re.compile(r":(\d+)([KMGT]?)", re.IGNORECASE)
-# raftctl loads or replaces these by itself.
-_MANAGED_PLUGINS: Final = frozenset({*PLUGINS, "group_replication", "rpl_semi_sync_master", "rpl_semi_sync_slave"})
 _KINDS_THAT_DATA_NEED: Final = frozenset({"STORAGE ENGINE", "AUTHENTICATION", "FTPARSER"})
 
 
@@ -226,7 +224,7 @@ def _donor_plugins(server: Server, others: Others) -> str | None:
 
 def _lacking_plugins(server: Server, other: Server) -> list[tuple[str, str]]:
     """Return name and library of the DBA's plugins that are active only on `other`. Built-in ones have no library."""
-    names = other.facts.plugin_details.keys() - server.facts.plugins - _MANAGED_PLUGINS
+    names = other.facts.plugin_details.keys() - server.facts.plugins - LIBRARIES.keys()  # raftctl loads those itself
     return [(name, other.facts.plugin_details[name].library) for name in sorted(names)]
 
 

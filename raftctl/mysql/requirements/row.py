@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import MySQLError
@@ -74,6 +74,7 @@ class Seen(NamedTuple):
 
     what: str
     fix: str
+    needs_only_restart: bool = False  # the option file has the right value already
 
 
 Judge = Callable[[Server, Others], str | Seen | None]
@@ -103,6 +104,7 @@ class Violation(NamedTuple):
     requirement: Requirement
     seen: str
     fix: str
+    needs_only_restart: bool = False
 
     @property
     def text(self) -> str:
@@ -118,34 +120,11 @@ class Section:
     title: str
     rows: list[Requirement] = field(default_factory=list)
 
-    def row(
-        self,
-        name: str,
-        consequence: Consequence,
-        check: str,
-        *,
-        violated_if: str,
-        why: str,
-        fix: str,
-        engine: Engine | None = None,
-        compares: bool = False,
-    ) -> Callable[[Judge], Judge]:
-        """Return a decorator that adds a row with the decorated function as its judge."""
+    def row(self, name: str, consequence: Consequence, check: str, **fields: Any) -> Callable[[Judge], Judge]:
+        """Return a decorator that adds a row with the decorated function as its judge. `fields`: see `Requirement`."""
 
         def add(judge: Judge) -> Judge:
-            self.rows.append(
-                Requirement(
-                    name=name,
-                    check=check,
-                    consequence=consequence,
-                    violated_if=violated_if,
-                    why=why,
-                    fix=fix,
-                    judge=judge,
-                    engine=engine,
-                    compares=compares,
-                )
-            )
+            self.rows.append(Requirement(name=name, consequence=consequence, check=check, judge=judge, **fields))
             return judge
 
         return add

@@ -7,13 +7,13 @@ from typing import Final
 from raftctl.cluster.state import Engine
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.replication.existing_setup import FORMER_PLUGINS
 from raftctl.mysql.requirements.row import REFUSE, REPAIR, RUN_BOOTSTRAP, WARN, Others, Section, Seen, Server
 from raftctl.mysql.server_config import PLUGINS
 
 ROWS: Final = Section("The server")
 VERSION: Final = "supported-version"
 
-_OLD_PLUGINS: Final = frozenset({"rpl_semi_sync_master", "rpl_semi_sync_slave"})
 _BACKGROUND_THREADS: Final = 100
 
 
@@ -120,7 +120,7 @@ def _plugins_loaded(server: Server, _: Others) -> str | None:
     fix=RUN_BOOTSTRAP,
 )
 def _old_plugins(server: Server, _: Others) -> str | None:
-    return ", ".join(sorted(_OLD_PLUGINS & server.facts.plugins)) or None
+    return ", ".join(sorted(FORMER_PLUGINS.keys() & server.facts.plugins)) or None
 
 
 @ROWS.row(

@@ -25,7 +25,6 @@ UNFIT: Final = frozenset(
 )
 
 CAN_WAIT: Final = (When.RESTART_LATER, When.RESTART_REPLICA)  # the cluster works until mysqld's next start
-RESTART: Final = "restart mysqld: its option file has the right value"
 
 # Other rows judge the first two. For the rest, every running value can be right: the controller switches them.
 _NO_ROW: Final = frozenset(
@@ -67,8 +66,7 @@ def violations(
         if subject.version is None and row.name != server.VERSION:
             continue
         if seen := row.judge(subject, others):
-            what, fix = seen if isinstance(seen, Seen) else (seen, row.fix)
-            found.append(Violation(subject.name, row, what, fix))
+            found.append(Violation(subject.name, row, *(seen if isinstance(seen, Seen) else Seen(seen, row.fix))))
     return found
 
 
@@ -150,7 +148,8 @@ def _judge(setting: Setting, server: Server, _: Others) -> Seen | None:
     if setting.accepts(actual) if setting.accepts else _is_same(actual, expected):
         return None
     is_pending = setting.when in CAN_WAIT and _is_same(server.options.get(name, ""), expected)
-    return Seen(f"{name} is {actual or 'not set'}, but must be {expected}", RESTART if is_pending else RUN_BOOTSTRAP)
+    fix = "restart mysqld: its option file has the right value" if is_pending else RUN_BOOTSTRAP
+    return Seen(f"{name} is {actual or 'not set'}, but must be {expected}", fix, needs_only_restart=is_pending)
 
 
 def _shows_start_value(name: str, server: Server) -> bool:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from raftctl.mysql.accounts import USER_NAME_LENGTH_MAX, replication_user
+from raftctl.mysql.accounts import replication_user
+
+USER_NAME_LENGTH_MAX = 32  # https://dev.mysql.com/doc/refman/8.4/en/user-names.html
 
 
 def test_each_member_has_an_account_of_its_own() -> None:
