@@ -1,4 +1,4 @@
-"""Kill a process, and verify that it has ended. `MysqldKiller` is the only way in which raftctl kills mysqld (rule R8).
+"""Kill a process, and notice that it has ended. `MysqldKiller` is the only way in which raftctl kills mysqld (rule R8).
 
 Standard library only: the watchdog imports this module, and `force-members` sends it to the hosts."""
 
@@ -25,9 +25,8 @@ KILL_SECONDS: Final = 5.0
 QUERY_SECONDS: Final = 0.5
 POLL_SECONDS: Final = 0.05
 _EXIT_POLL_SECONDS: Final = 0.005
-_STATE, _THREADS = 0, 17  # field indexes in proc_pid_stat(5), after the process name
 _PIDFD_THREAD: Final = os.O_EXCL  # pidfd_open(2), since Linux 6.9
-_FLAGS, _PENDING_SIGNALS = 6, 28  # field indexes in proc_pid_stat(5); 0 is the field after the process name
+_STATE, _FLAGS, _THREADS, _PENDING_SIGNALS = 0, 6, 17, 28  # in proc_pid_stat(5); 0 is the field after the process name
 _EXITING: Final = 0x4 | 0x400  # PF_EXITING, PF_SIGNALED
 
 
@@ -193,13 +192,11 @@ class MysqldKiller:
             return None
 
 
-# Notice at once that a process has died. Linux first frees the memory of a dead process. Only then does it close the
-# process's sockets and report the exit. For mysqld that takes a tenth of a second, and with a large buffer pool many
-# seconds.
-
-
 def is_dying(pid: int) -> bool:
-    """Whether the process has been killed or has begun to exit. False if that is unknown."""
+    """Whether the process has been killed or has begun to exit. False if that is unknown.
+
+    Linux first frees the memory of a dead process. Only then does it close the process's sockets and report the exit.
+    For mysqld that takes a tenth of a second, and with a large buffer pool many seconds."""
     try:
         fields = Path(f"/proc/{pid}/task/{pid}/stat").read_bytes().rpartition(b")")[2].split()
         return bool(int(fields[_FLAGS]) & _EXITING or int(fields[_PENDING_SIGNALS]) & 1 << signal.SIGKILL - 1)

@@ -1,6 +1,6 @@
-"""The interface to a host's services: mysqld, controller and watchdog.
+"""Control a host's services (mysqld, controller and watchdog) through systemd, or a sandbox's supervisor.
 
-The watchdog imports this module, so the module may use only the standard library.
+Standard library only: the watchdog imports this module, and `force-members` sends it to the hosts.
 Each call may block until its deadline, so fencing makes its calls in a separate thread."""
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
 CONTROLLER_UNIT: Final = "raftctl-controller.service"
 WATCHDOG_UNIT: Final = "raftctl-watchdog.service"
 MYSQLD_UNIT: Final = "mysql.service"
+START_SECONDS: Final = 30.0  # time for a new process to answer for the first time
+START_SECONDS_MAX: Final = 600.0  # a busy host may need more than START_SECONDS
 THREADS_MAX: Final = 32  # threads that wait for programs at the same time
 _POLL_SECONDS: Final = 0.02
 SANDBOX_POLL_SECONDS: Final = 0.01
@@ -41,10 +43,7 @@ test "$found" = yes
 
 
 Run = Callable[[Sequence[str], float], CommandResult]
-
-
-START_SECONDS: Final = 30.0  # time for a new process to answer for the first time
-START_SECONDS_MAX: Final = 600.0  # a busy host may need more than START_SECONDS
+"""Runs a program for at most the given seconds. Raises HostError if it fails to start or to finish."""
 
 
 class Unit(enum.StrEnum):
@@ -92,14 +91,6 @@ class ServiceManager(Protocol):
         """Allow starts again. The unit is not started."""
 
 
-# Control a host's services with `systemctl`, as root, locally or through SSH. raftctl.hosts.services.ServiceManager
-# describes the methods. The watchdog imports this module, so the module must not use third-party packages. See
-# https://www.freedesktop.org/software/systemd/man/latest/systemctl.html
-
-
-"""Runs a program for at most the given seconds. Raises HostError if it fails to start or to finish."""
-
-
 def run_here(argv: Sequence[str], timeout: float) -> CommandResult:
     """Run a program on this host. Raises HostError after `timeout` seconds.
 
@@ -133,7 +124,9 @@ def _run_into(outcome: Future[CommandResult], argv: Sequence[str], timeout: floa
 
 
 class SystemdServices:
-    """Controls services with systemctl. `mysqld_unit` is the name of MySQL's unit."""
+    """Controls services with systemctl, as root, locally or through SSH. `mysqld_unit` is the name of MySQL's unit.
+
+    See https://www.freedesktop.org/software/systemd/man/latest/systemctl.html"""
 
     def __init__(self, run: Run = run_here, *, mysqld_unit: str = MYSQLD_UNIT) -> None:
         self._run = run
@@ -194,9 +187,6 @@ class SystemdServices:
             why = lines[0] if lines else f"exit status {outcome.status}"
             raise HostError(f"systemctl {arguments[0]} {arguments[-1]}: {why}")
         return outcome.stdout.decode(errors="replace").strip()
-
-
-# The services of a sandbox host, run by its supervisor.
 
 
 class SupervisorServices:
@@ -278,17 +268,11 @@ class SupervisorServices:
         return dict(answer)
 
 
-# This host's service manager. Import no third-party library here, because the watchdog uses this module.
-
-
 def local_services(*, socket_path: str, mysqld_unit: str) -> ServiceManager:
     """Return the sandbox's supervisor if `socket_path` is set, else systemd."""
     if socket_path:
         return SupervisorServices(Path(socket_path))
     return SystemdServices(mysqld_unit=mysqld_unit)
-
-
-# Restart a unit that no longer answers. Standard library only, for the watchdog.
 
 
 class UnitRestarter:

@@ -1,4 +1,6 @@
-"""Ask Ansible for what only it can read: dynamic inventories, TOML, and files encrypted with Ansible Vault."""
+"""Read ansible.cfg and Ansible's environment variables, and ask Ansible for what only it can read.
+
+That is dynamic inventories, TOML, and files encrypted with Ansible Vault."""
 
 from __future__ import annotations
 
@@ -100,9 +102,6 @@ def _reason(stderr: str) -> str:
     """Return Ansible's first warning or error. Later messages only follow from it."""
     found = re.search(r"(?m)^(?:\[(?:ERROR|WARNING)\]:|ERROR!) *(.+)", stderr)
     return found[1] if found else " ".join(stderr.split())[-200:]
-
-
-# Read what ansible.cfg and Ansible's environment variables say about an inventory and its connections.
 
 
 def configured() -> dict[str, Origin]:

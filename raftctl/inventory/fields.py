@@ -1,4 +1,4 @@
-"""Read typed values from a YAML mapping.
+"""Read typed values from a YAML mapping, and fill in their templates.
 
 Every invalid value raises a UsageError that says where the value is in the inventory:
 
@@ -250,8 +250,7 @@ def _kind(value: Any) -> str:
     return shown if len(shown) <= 40 else f"{shown[:37]}..."
 
 
-# Fill in the simplest Jinja templates: `{{ variable }}`, `{{ variable.key }}` and `{{ lookup('env', 'NAME') }}`. A
-# value with any other template stays as it is, and `Fields.raw` refuses it if raftctl needs it.
+# --- templates ----------------------------------------------------------------------------------------
 
 
 class _Unknown(Exception):
@@ -259,7 +258,10 @@ class _Unknown(Exception):
 
 
 def filled(value: Any, variables: Mapping[str, Any]) -> Any:
-    """Return `value` with its templates filled in, also inside of mappings and lists."""
+    """Return `value` with its templates filled in, also inside of mappings and lists.
+
+    It knows the simplest of Jinja: `{{ variable }}`, `{{ variable.key }}` and `{{ lookup('env', 'NAME') }}`. A value
+    with any other template stays as it is, and `Fields.raw` refuses it if raftctl needs it."""
     return _Filler(variables).try_to_fill(value)
 
 

@@ -1,4 +1,4 @@
-"""Read an inventory file, check it, and return it as an `Inventory`."""
+"""Read an inventory, check it, and return it as an `Inventory`. Show and change settings under their names there."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def load_inventory(path: str | Path) -> Inventory:
 
     Raises UsageError, which says where the first fault is."""
     path = Path(path)
-    return inventory_from(read_inventory(path), path)
+    return _inventory_from(read_inventory(path), path)
 
 
 def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Inventory:
@@ -114,10 +114,10 @@ def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Invento
     tree = GroupTree()
     tree.add(parse_yaml(data, name=str(path)), name=str(path))
     tree.finish()
-    return inventory_from(tree, Path(path))
+    return _inventory_from(tree, Path(path))
 
 
-def inventory_from(tree: GroupTree, path: Path) -> Inventory:
+def _inventory_from(tree: GroupTree, path: Path) -> Inventory:
     """Build the model from the groups read from `path`. Raises UsageError."""
     names = [name for name in tree.groups if "raftctl" in tree.variables_of_group(name)]
     names = [name for name in names if tree.hosts_of(name) or not name.startswith(FOR_ANCHORS)]
@@ -198,7 +198,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
         values["raft.heartbeat_interval"] = None
     values |= changes
-    if is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
+    if _is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
         values["vip.interface"] = None  # it goes with the address
     for name, value in values.items():
         if name not in known and name not in SETTINGS:
@@ -239,6 +239,32 @@ def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[st
     values = {name: getattr(settings, field) for name, field in _changeable(engine).items()}
     values |= {name: None for name, value in values.items() if value == ""}
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
+
+
+def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
+    """Return all settings, with their defaults. Under `mysql`, a value that differs between hosts is left out."""
+    settings = cluster.settings
+    servers = [host for host in cluster.hosts if host.has_mysql]
+    mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
+    flat = {
+        "engine": cluster.engine.value,
+        **{name: value for name, value in as_written(settings, cluster.engine).items() if value is not None},
+        **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
+        **({"group.group_name": settings.group_name} if settings.group_name else {}),
+        "raft.log_batch_size": cluster.log_batch_size,
+        "monitoring.enabled": cluster.monitoring,
+        **{f"mysql.{key}": values.pop() for key, values in mysql.items() if len(values) == 1},
+        "mysql.admin_user": cluster.admin.user,
+        **({"mysql.admin_password_file": cluster.admin.password_file} if cluster.admin.password_file else {}),
+        **{f"hooks.{name}": program for name, program in cluster.hooks.items()},
+        **({"notify.urls": [masked(url) for url in cluster.notify.urls]} if cluster.notify.urls else {}),
+        **({"notify.urls_file": cluster.notify.urls_file} if cluster.notify.urls_file else {}),
+        "notify.level": cluster.notify.level.value,
+    }
+    nested: dict[str, Any] = {}
+    for name, value in flat.items():
+        _put(nested, name, value, ())
+    return nested
 
 
 class _MySQLDefaults(NamedTuple):
@@ -296,7 +322,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
                 "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
             ),
             **group,
-            **vip_settings(top),
+            **_vip_settings(top),
         ),
         group_settings=group,
         acknowledge_from=acknowledge_from,
@@ -354,7 +380,7 @@ def _host(name: str, cluster: str, tree: GroupTree, path: Path, mysql: _MySQLDef
         zone=own.text("zone", "", pattern=_ZONE, form=f"text of at most {ZONE_LENGTH_MAX} characters"),
         priority=own.integer("priority", 0, low=-PRIORITY_MAX, high=PRIORITY_MAX),
         python=_python(ansible),
-        vip_interface=interface_name(own, "vip_interface"),
+        vip_interface=_interface_name(own, "vip_interface"),
     )
     if host.has_mysql and not host.services:
         host = msgspec.structs.replace(host, unnamed=frozenset(key for key in mysql.unnamed if own.raw(key) is None))
@@ -392,60 +418,28 @@ def _address(fields: Fields, key: str, default: str) -> str:
         return text
 
 
-# Write a cluster's settings as the inventory would have them under `raftctl:`.
-
-
-def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
-    """Return all settings, with their defaults. Under `mysql`, a value that differs between hosts is left out."""
-    settings = cluster.settings
-    servers = [host for host in cluster.hosts if host.has_mysql]
-    mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
-    flat = {
-        "engine": cluster.engine.value,
-        **{name: value for name, value in as_written(settings, cluster.engine).items() if value is not None},
-        **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
-        **({"group.group_name": settings.group_name} if settings.group_name else {}),
-        "raft.log_batch_size": cluster.log_batch_size,
-        "monitoring.enabled": cluster.monitoring,
-        **{f"mysql.{key}": values.pop() for key, values in mysql.items() if len(values) == 1},
-        "mysql.admin_user": cluster.admin.user,
-        **({"mysql.admin_password_file": cluster.admin.password_file} if cluster.admin.password_file else {}),
-        **{f"hooks.{name}": program for name, program in cluster.hooks.items()},
-        **({"notify.urls": [masked(url) for url in cluster.notify.urls]} if cluster.notify.urls else {}),
-        **({"notify.urls_file": cluster.notify.urls_file} if cluster.notify.urls_file else {}),
-        "notify.level": cluster.notify.level.value,
-    }
-    nested: dict[str, Any] = {}
-    for name, value in flat.items():
-        _put(nested, name, value, ())
-    return nested
-
-
-# Read the inventory's section `vip`, and a host's `raftctl_vip_interface`.
-
-
-def is_unset(value: Any) -> bool:
+def _is_unset(value: Any) -> bool:
     """YAML reads `off` and `no` as false."""
     return value is None or value is False or value == NONE
 
 
-def vip_settings(top: Fields) -> dict[str, Any]:
+def _vip_settings(top: Fields) -> dict[str, Any]:
     """Return the values in the section `vip`, keyed as in `Settings`. Raises UsageError."""
     section, address = top.section("vip"), ""
-    if not is_unset(section.raw("address")):
+    if not _is_unset(section.raw("address")):
         written = section.text("address", "", form="an IP address with its prefix length")
         try:
             address = str(parse_address(written))
         except ValueError as error:
             section.fault("address", f"{error}, not {written!r}", hint="docs/vip.md says how to choose one")
-    interface = interface_name(section, "interface")
+    interface = _interface_name(section, "interface")
     section.done()
     if interface and not address:
         section.fault("interface", "has no effect without vip.address", hint="set that as well, or remove this")
     return {"vip_address": address, "vip_interface": interface}
 
 
-def interface_name(fields: Fields, key: str) -> str:
-    if is_unset(fields.raw(key)):
+def _interface_name(fields: Fields, key: str) -> str:
+    if _is_unset(fields.raw(key)):
         return ""
     return fields.text(key, "", pattern=INTERFACE_NAME, form="an interface such as eth0, without a label such as :1")

@@ -32,9 +32,9 @@ _NO_SOURCE: Final = re.compile(
 _STARTS_LIKE_YAML: Final = re.compile(r"---|%YAML|\{|[^\s=]+\s*:(\s|$)")
 _DEPTH_MAX: Final = 20  # of directories: a symbolic link may form a loop
 
-SECTION: Final = re.compile(r"\[([^:\]\s]+)(?::(\w+))?\]\s*(?:[#;].*)?")
-_CHILD: Final = re.compile(r"([^:\]\s]+)\s*(?:[#;].*)?")
-_HINT: Final = "sections are [GROUP], [GROUP:vars] and [GROUP:children]; write variables as name=value"
+_INI_SECTION: Final = re.compile(r"\[([^:\]\s]+)(?::(\w+))?\]\s*(?:[#;].*)?")
+_INI_CHILD: Final = re.compile(r"([^:\]\s]+)\s*(?:[#;].*)?")
+_INI_HINT: Final = "sections are [GROUP], [GROUP:vars] and [GROUP:children]; write variables as name=value"
 
 
 def read_inventory(path: Path) -> GroupTree:
@@ -70,11 +70,11 @@ def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
     data = _plain(path, data)
     text = data.decode(errors="replace")
     first = next((line for line in map(str.strip, text.splitlines()) if line and line[0] not in "#;"), "")
-    if not SECTION.fullmatch(first) and (path.suffix in _YAML or not first or _STARTS_LIKE_YAML.match(first)):
+    if not _INI_SECTION.fullmatch(first) and (path.suffix in _YAML or not first or _STARTS_LIKE_YAML.match(first)):
         document = _structure(path, data) if first else None
         is_plugin = isinstance(document, Mapping) and isinstance(document.get("plugin"), str)
         return [ansible.listed(path) if is_plugin else document]
-    return parse_ini(text, name=str(path), known=groups)
+    return _parse_ini(text, name=str(path), known=groups)
 
 
 def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
@@ -143,10 +143,10 @@ def _structure(path: Path, data: bytes, *, repeats: bool = False) -> Any:
         return parse(re.sub(rb"(?m)(?<=[:,])[ \t]+|[ \t]+(?=#|\r?$)", b" ", data))
 
 
-# Read an inventory in Ansible's INI format.
+# --- the INI format -----------------------------------------------------------------------------------
 
 
-def parse_ini(text: str, *, name: str, known: frozenset[str] = frozenset()) -> list[dict[str, Any]]:
+def _parse_ini(text: str, *, name: str, known: frozenset[str] = frozenset()) -> list[dict[str, Any]]:
     """Return one document for each line, structured like a YAML inventory. Raises UsageError.
 
     `name` is the file name for errors. `known`: the groups that earlier files have defined."""
@@ -159,7 +159,7 @@ def parse_ini(text: str, *, name: str, known: frozenset[str] = frozenset()) -> l
             continue
         body: dict[str, Any] = {}
         try:
-            if section := SECTION.fullmatch(line):
+            if section := _INI_SECTION.fullmatch(line):
                 group, kind = section[1], section[2] or "hosts"
                 if kind not in ("hosts", "vars", "children"):
                     raise ValueError(f"there is no section of the kind :{kind}")
@@ -171,7 +171,7 @@ def parse_ini(text: str, *, name: str, known: frozenset[str] = frozenset()) -> l
                 body[kind] = _entry(kind, line)
                 used |= {child: number for child in body.get("children", ()) if child not in used}
         except ValueError as error:
-            raise UsageError(f"{name}: line {number}: {error}", hint=_HINT) from None
+            raise UsageError(f"{name}: line {number}: {error}", hint=_INI_HINT) from None
         documents.append({group: body})
     for group, number in used.items():
         if group not in defined:
@@ -187,7 +187,7 @@ def _entry(kind: str, line: str) -> dict[str, Any]:
     if kind == "vars":
         return dict([_assignment(line)])
     if kind == "children":
-        if (child := _CHILD.fullmatch(line)) is None:
+        if (child := _INI_CHILD.fullmatch(line)) is None:
             raise ValueError("expected the name of a group")
         return {child[1]: None}
     host, *words = shlex.split(line, comments=True)

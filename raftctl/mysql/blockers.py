@@ -135,12 +135,11 @@ def _end(conn: Connection, blocking: str, timeout: float, *, only_queries: bool 
     return sorted({row["account"] for row in rows})
 
 
-# Find out which session owns which GTID. A session owns a GTID while it commits, but also from `SET gtid_next = 'GTID'`
-# on. If it then does nothing, no commit is in progress, and an applier that needs this GTID waits for ever.
-
-
 def owned_by(gtid_owned: str, sessions: Collection[int]) -> GTIDSet:
-    """Return the GTIDs in the text of `@@GLOBAL.gtid_owned` that belong to one of `sessions`."""
+    """Return the GTIDs in the text of `@@GLOBAL.gtid_owned` that belong to one of `sessions`.
+
+    A session owns a GTID while it commits, but also from `SET gtid_next = 'GTID'` on. If it then does nothing, no
+    commit is in progress, and an applier that needs this GTID waits for ever."""
     return GTIDSet.parse(",".join(gtid for session, gtid in owners(gtid_owned).items() if session in sessions))
 
 

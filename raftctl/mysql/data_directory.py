@@ -1,7 +1,4 @@
-"""Remove the SET PERSIST values with which mysqld would not start closed (rule R8).
-
-The controller removes them from a running server within a second. This is for a mysqld that ended before that.
-Manual: https://dev.mysql.com/doc/refman/8.4/en/persisted-system-variables.html"""
+"""Repair the data directory of a stopped mysqld: unsafe persisted settings, and files that a CLONE has left."""
 
 from __future__ import annotations
 
@@ -16,9 +13,9 @@ from raftctl.durable_file import write_durably
 from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles
 
-FILE: Final = "mysqld-auto.cnf"
-BYTES_MAX: Final = 1 << 20
-# With these, mysqld could accept writes, replicate or discard its relay log before its controller can act.
+PERSISTED_FILE: Final = "mysqld-auto.cnf"
+PERSISTED_BYTES_MAX: Final = 1 << 20
+# With these, mysqld could accept writes, replicate or discard its relay log before its controller can act (rule R8).
 UNSAFE_AT_START: Final = (
     "read_only",
     "super_read_only",
@@ -32,13 +29,15 @@ _LIST_BYTES_MAX: Final = 64 << 20
 _CLONED, _SAVED = ".#clone", ".#clone_save"
 
 
-def remove_unsafe(files: ServerFiles) -> list[str]:
+def remove_unsafe_settings(files: ServerFiles) -> list[str]:
     """Remove UNSAFE_AT_START from the file of a stopped mysqld, and return the names that it had.
 
+    The controller removes them from a running server within a second. This is for a mysqld that ended before that.
+    Manual: https://dev.mysql.com/doc/refman/8.4/en/persisted-system-variables.html
     Only for a process with one thread. Raises OSError, and ValueError if the file is no JSON."""
-    path = Path(files.datadir, FILE)
+    path = Path(files.datadir, PERSISTED_FILE)
     try:
-        content = json.loads(untrusted_files.read(path, owner=files.owner, limit=BYTES_MAX))
+        content = json.loads(untrusted_files.read(path, owner=files.owner, limit=PERSISTED_BYTES_MAX))
     except FileNotFoundError:
         return []
     except RecursionError:
@@ -57,15 +56,13 @@ def _remove(section: Any, *, depth: int) -> list[str]:
     return removed + [name for inner in section.values() for name in _remove(inner, depth=depth - 1)]
 
 
-# Remove what an earlier CLONE has left, and what would keep mysqld from ever starting after the next one. A CLONE
-# writes the donor's FILE as FILE.#clone. The next start renames FILE to FILE.#clone_save, puts the copy in its place,
-# and deletes the saved file after the recovery. MySQL does not sync its lists of these files, so a loss of power can
-# leave the saved ones behind. After another CLONE all three names exist, and each start ends with "Invalid File State:
-# 111" (`file_roll_forward` in storage/innobase/clone/clone0api.cc).
+def remove_clone_leftovers(files: ServerFiles) -> list[str]:
+    """Delete the saved files from before the last CLONE. Returns their paths. mysqld must be down. Raises OSError.
 
-
-def remove_stale(files: ServerFiles) -> list[str]:
-    """Delete the saved files from before the last CLONE. Returns their paths. mysqld must be down. Raises OSError."""
+    A CLONE writes the donor's FILE as FILE.#clone. The next start renames FILE to FILE.#clone_save, puts the copy in
+    its place, and deletes the saved file after the recovery. MySQL does not sync its lists of these files, so a loss of
+    power can leave the saved ones behind. After another CLONE all three names exist, and each start ends with "Invalid
+    File State: 111" (`file_roll_forward` in storage/innobase/clone/clone0api.cc)."""
     removed = []
     for path in _listed(files):
         with untrusted_files.acting_as(files.owner):  # that user wrote the list

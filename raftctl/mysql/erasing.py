@@ -3,10 +3,10 @@
     what is erased                     by                                      where
     all data                           CLONE                                   clone.py
     prepared XA transactions           XA ROLLBACK, during that CLONE          clone.py
-    the relay log                      RESET REPLICA; a change of the source   replication.py, by_hand.py
+    the relay log                      RESET REPLICA; a change of the source   replica.py, existing_setup.py
     the end of the binary log          truncating the file                     unacknowledged.py
-    binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replication.py
-    files that a CLONE has replaced    deleting them                           clone_leftovers.py
+    binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replica.py
+    files that a CLONE has replaced    deleting them                           data_directory.py
 
 Each needs a Clearance, which only `clear` gives. tests/unit/test_erasing.py fails for code that goes around this.
 The pre-start check uses this module, so it does not import PyMySQL."""

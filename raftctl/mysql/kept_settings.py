@@ -3,7 +3,7 @@
 A DBA may change these settings, for example to load data faster. Nothing looks wrong until a write is lost. A change
 with SET PERSIST also survives a restart, because mysqld-auto.cnf overrides every option file.
 
-If mysqld ends before the controller has undone a SET PERSIST, the pre-start check does that (`persisted.py`).
+If mysqld ends before the controller has undone a SET PERSIST, the pre-start check does that (`data_directory.py`).
 Manual: https://dev.mysql.com/doc/refman/8.4/en/persisted-system-variables.html
 """
 

@@ -1,5 +1,6 @@
-"""Docker containers that act as sandbox hosts. Each runs systemd, sshd and MySQL.
+"""A sandbox whose hosts are containers: `sandbox up --driver docker`.
 
+Each runs systemd, sshd and MySQL. `bootstrap` reaches it over SSH, like a real host.
 Only this module talks to Docker. The image is built once from host.Dockerfile. The only directory that a container
 shares with this machine is /sys/fs/cgroup, which systemd needs. A container gets extra Linux capabilities for three
 purposes: to simulate network partitions, to raise process priority, and to lock memory."""
@@ -42,6 +43,95 @@ _PRIVILEGES: Final = ["NET_ADMIN", "SYS_NICE", "IPC_LOCK"]
 
 _START_SECONDS: Final = 180.0
 _POLL_SECONDS: Final = 0.2
+
+
+class ContainerSandbox(AnySandbox):
+    """A sandbox of containers.
+
+    `directory` holds the inventory, the layout and the SSH keys. Everything else is in the containers."""
+
+    def __init__(self, directory: Path, layout: Layout) -> None:
+        super().__init__(directory, layout)
+        self._engine = DockerEngine(layout.tag)
+
+    def host(self, name: str) -> ContainerHost:
+        member = self.layout.member(name)
+        return self._engine.host(member.name, witness=member.witness)
+
+    def start_all(self, progress: Progress = ignore_progress) -> None:
+        progress(f"building the hosts' image from {self.layout.image}", None)
+        image = self._engine.image(self.layout.image)
+        self._engine.make_network(self.layout.subnet)
+        progress(f"starting {len(self.layout.members)} hosts", None)
+        for member in self.layout.members:
+            host = self.host(member.name)
+            if not host.exists():
+                self._engine.create(member.name, image=image, address=member.address)
+            if not host.is_on():
+                host.power_on()
+        self._make_key()
+        on_all(self._make_ready, self.layout.members)
+        self._write_known_hosts()
+
+    def _make_ready(self, member: SandboxMember) -> None:
+        host = self.host(member.name)
+        self._wait_until_up(host)  # until then, systemd may not answer systemctl
+        if member.witness:
+            host.run(["systemctl", "mask", "--now", "mysql.service"])
+        keys, own = f"/home/{CONTAINER_USER}/.ssh/authorized_keys", self._key(".pub").read_text().strip()
+        host.run(["sh", "-c", 'printf "%s\\n" "$1" > "$2"', "sh", own, keys])
+
+    def _wait_until_up(self, host: ContainerHost) -> None:
+        units = ["ssh.service", *(["mysql.service"] if "mysqld" in host.units() else [])]
+        for _ in Deadline(_START_SECONDS).tries(_POLL_SECONDS):
+            # One at a time: `is-active` succeeds if any of the given units runs.
+            if not any(host.attempt(["systemctl", "is-active", unit]).status for unit in units):
+                return
+        what = f"{host.name} does not start: {' or '.join(units)} is not running after {_START_SECONDS:.0f} s"
+        raise HostError(what, hint=f"see `docker exec {host.container} journalctl -b`")
+
+    def _key(self, suffix: str = "") -> Path:
+        return self.directory / f"{KEY_FILE}{suffix}"
+
+    def _make_key(self) -> None:
+        """Create raftctl's SSH key in the first container, and move it to this machine."""
+        if self._key(".pub").exists():
+            return
+        host = self.host(self.layout.names[0])
+        host.run(["sh", "-c", "rm -f /root/key*; ssh-keygen -q -t ed25519 -N '' -C raftctl-sandbox -f /root/key"])
+        write_private(self._key(), host.run(["cat", "/root/key"]).decode())
+        public = host.run(["cat", "/root/key.pub"])
+        host.run(["rm", "/root/key", "/root/key.pub"])
+        self._key(".pub").write_bytes(public)  # write this file last: if it exists, the private key exists too
+
+    def _write_known_hosts(self) -> None:
+        lines = []
+        for member in self.layout.members:
+            public = self.host(member.name).run(["cat", "/etc/ssh/ssh_host_ed25519_key.pub"])
+            lines.append(f"{member.address} {public.decode().strip()}\n")
+        (self.directory / KNOWN_HOSTS_FILE).write_text("".join(lines))
+
+    def down(self, *, purge: bool) -> None:
+        """Kill all hosts. With `purge`, remove containers, disks, network and directory.
+
+        The image stays for the next sandbox."""
+        if not purge:
+            on_all(lambda name: self.host(name).power_off(timeout=KILL_SECONDS), self.layout.names)
+            return
+        self._engine.remove()
+        shutil.rmtree(self.directory)
+
+    def _turn_on(self, host: MemberHost) -> None:
+        self.host(host.name).power_on()
+
+    def _drop(self, directions: Iterable[tuple[str, str]]) -> None:
+        for sender, receiver in sorted(directions):
+            self.host(sender).run(["ip", *drop_arguments(self.layout.member(receiver).address)])
+
+    def heal(self) -> None:
+        for host in map(self.host, self.layout.names):
+            if host.is_on():
+                host.run(["ip", *HEAL_ARGUMENTS])
 
 
 class DockerEngine:
@@ -224,96 +314,3 @@ def _translated(what: str) -> Iterator[None]:
         why = lines[-1] if lines else type(error).__name__
         why = re.sub(r".*Error\(\d+, '([^']+)'\).*", r"cannot talk to Docker (\1)", why)  # the repr of an OSError
         raise HostError(what, causes=[why], hint="see `docker info`, or create a sandbox with --driver local") from None
-
-
-# A sandbox whose hosts are containers: `sandbox up --driver docker`. Each container runs its own systemd. `bootstrap`
-# reaches it over SSH, like a real host.
-
-
-class ContainerSandbox(AnySandbox):
-    """A sandbox of containers.
-
-    `directory` holds the inventory, the layout and the SSH keys. Everything else is in the containers."""
-
-    def __init__(self, directory: Path, layout: Layout) -> None:
-        super().__init__(directory, layout)
-        self._engine = DockerEngine(layout.tag)
-
-    def host(self, name: str) -> ContainerHost:
-        member = self.layout.member(name)
-        return self._engine.host(member.name, witness=member.witness)
-
-    def start_all(self, progress: Progress = ignore_progress) -> None:
-        progress(f"building the hosts' image from {self.layout.image}", None)
-        image = self._engine.image(self.layout.image)
-        self._engine.make_network(self.layout.subnet)
-        progress(f"starting {len(self.layout.members)} hosts", None)
-        for member in self.layout.members:
-            host = self.host(member.name)
-            if not host.exists():
-                self._engine.create(member.name, image=image, address=member.address)
-            if not host.is_on():
-                host.power_on()
-        self._make_key()
-        on_all(self._make_ready, self.layout.members)
-        self._write_known_hosts()
-
-    def _make_ready(self, member: SandboxMember) -> None:
-        host = self.host(member.name)
-        self._wait_until_up(host)  # until then, systemd may not answer systemctl
-        if member.witness:
-            host.run(["systemctl", "mask", "--now", "mysql.service"])
-        keys, own = f"/home/{CONTAINER_USER}/.ssh/authorized_keys", self._key(".pub").read_text().strip()
-        host.run(["sh", "-c", 'printf "%s\\n" "$1" > "$2"', "sh", own, keys])
-
-    def _wait_until_up(self, host: ContainerHost) -> None:
-        units = ["ssh.service", *(["mysql.service"] if "mysqld" in host.units() else [])]
-        for _ in Deadline(_START_SECONDS).tries(_POLL_SECONDS):
-            # One at a time: `is-active` succeeds if any of the given units runs.
-            if not any(host.attempt(["systemctl", "is-active", unit]).status for unit in units):
-                return
-        what = f"{host.name} does not start: {' or '.join(units)} is not running after {_START_SECONDS:.0f} s"
-        raise HostError(what, hint=f"see `docker exec {host.container} journalctl -b`")
-
-    def _key(self, suffix: str = "") -> Path:
-        return self.directory / f"{KEY_FILE}{suffix}"
-
-    def _make_key(self) -> None:
-        """Create raftctl's SSH key in the first container, and move it to this machine."""
-        if self._key(".pub").exists():
-            return
-        host = self.host(self.layout.names[0])
-        host.run(["sh", "-c", "rm -f /root/key*; ssh-keygen -q -t ed25519 -N '' -C raftctl-sandbox -f /root/key"])
-        write_private(self._key(), host.run(["cat", "/root/key"]).decode())
-        public = host.run(["cat", "/root/key.pub"])
-        host.run(["rm", "/root/key", "/root/key.pub"])
-        self._key(".pub").write_bytes(public)  # write this file last: if it exists, the private key exists too
-
-    def _write_known_hosts(self) -> None:
-        lines = []
-        for member in self.layout.members:
-            public = self.host(member.name).run(["cat", "/etc/ssh/ssh_host_ed25519_key.pub"])
-            lines.append(f"{member.address} {public.decode().strip()}\n")
-        (self.directory / KNOWN_HOSTS_FILE).write_text("".join(lines))
-
-    def down(self, *, purge: bool) -> None:
-        """Kill all hosts. With `purge`, remove containers, disks, network and directory.
-
-        The image stays for the next sandbox."""
-        if not purge:
-            on_all(lambda name: self.host(name).power_off(timeout=KILL_SECONDS), self.layout.names)
-            return
-        self._engine.remove()
-        shutil.rmtree(self.directory)
-
-    def _turn_on(self, host: MemberHost) -> None:
-        self.host(host.name).power_on()
-
-    def _drop(self, directions: Iterable[tuple[str, str]]) -> None:
-        for sender, receiver in sorted(directions):
-            self.host(sender).run(["ip", *drop_arguments(self.layout.member(receiver).address)])
-
-    def heal(self) -> None:
-        for host in map(self.host, self.layout.names):
-            if host.is_on():
-                host.run(["ip", *HEAL_ARGUMENTS])

@@ -31,7 +31,7 @@ _PACKAGE_SETS = (
     (("mysql-server-core-8.0", "mysql-client-core-8.0"), ("mysql-server-8.0",)),
 )
 _UNWANTED = re.compile(r"perl|libperl|gcc-|openssl-provider")  # for scripts and old ciphers that raftctl does not use
-_BY_HAND = "install MySQL 8.0.26 or later by hand, and run this again"
+_INSTALL_HINT = "install MySQL 8.0.26 or later by hand, and run this again"
 _INITIALIZE_SECONDS = 180.0
 _PROBE_SECONDS = 30.0
 _LOG_LINES_MAX = 8
@@ -177,7 +177,7 @@ def _fetch(cache: Path, progress: Progress) -> MySQLDistribution:
                 continue
             if packages:
                 return _install(cache, source, apt, packages, progress)
-            failures.append(HostError(f"apt finds none in {source.name}", hint=_BY_HAND))
+            failures.append(HostError(f"apt finds none in {source.name}", hint=_INSTALL_HINT))
     raise HostError(
         "no suitable MySQL server is on PATH, and none can be fetched", causes=failures, hint=failures[-1].hint
     )
@@ -221,14 +221,16 @@ def _describe(root: Path, *, origin: str, installed_at: Path | None = None) -> M
     libraries = [path for pattern in ("usr/lib/*-linux-gnu*", "lib/*-linux-gnu*") for path in root.glob(pattern)]
     loader = next((found for path in libraries for found in path.glob("ld-linux*.so.*")), None)
     if loader is None:
-        raise HostError("cannot run the downloaded MySQL: the download lacks the C library's ld-linux", hint=_BY_HAND)
+        raise HostError(
+            "cannot run the downloaded MySQL: the download lacks the C library's ld-linux", hint=_INSTALL_HINT
+        )
     private = [path / "mysql" / "private" for path in libraries if (path / "mysql" / "private").is_dir()]
     library_path = ":".join(str(final / path.relative_to(root)) for path in [*libraries, *private])
     run = (str(final / loader.relative_to(root)), "--library-path", library_path)
     runnable_now = (str(loader), "--library-path", ":".join(map(str, [*libraries, *private])))
     version = version_of([*runnable_now, str(root / "usr/sbin/mysqld")])
     if version is None:
-        raise HostError("the downloaded mysqld does not run here, or its version is not supported", hint=_BY_HAND)
+        raise HostError("the downloaded mysqld does not run here, or its version is not supported", hint=_INSTALL_HINT)
     share = final / "usr/share/mysql"
     return MySQLDistribution(
         version=version,

@@ -63,7 +63,7 @@ print(json.dumps({"has_tcp_diag": has_tcp_diag(), "time": time.time(), "spaces":
 
 # Connecting a UDP socket sends nothing: the kernel only chooses the source address. If the destination is an address of
 # this host, the source is the same address.
-_FIND: Final = """import ipaddress, json, socket, sys
+_OWN_ADDRESSES: Final = """import ipaddress, json, socket, sys
 def own(destination):
     try:
         ways = socket.getaddrinfo(destination, 9, type=socket.SOCK_DGRAM)
@@ -117,6 +117,18 @@ def measure(machine: Host, paths: Sequence[str]) -> Measures:
     answer = run_python(machine, _MEASURE, paths, _Answer)
     ended = time.time()
     return Measures(ClockOffset(answer.time - ended, answer.time - began), answer.spaces, answer.has_tcp_diag)
+
+
+def own_addresses(machine: Host, member: str, others: Sequence[str]) -> tuple[str, ...]:
+    """Return the addresses of this host that other members can connect to.
+
+    If mysqld listens only on loopback, bootstrap adds them to bind_address. The inventory's address usually works. But
+    a host behind NAT does not own that address, and a host may resolve its own name to loopback (127.0.1.1 on Debian).
+    In these cases, use the address from which the host connects to the other members.
+
+    `member` is the host's address in the inventory, `others` are those of the other members. Returns nothing if the
+    host has no network. Raises HostError."""
+    return run_python(machine, _OWN_ADDRESSES, [member, *others], tuple[str, ...])
 
 
 class HostFacts(msgspec.Struct, kw_only=True):
@@ -317,17 +329,3 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
     except MySQLError as error:
         found.mysql_error, found.mysql_hint = str(error), error.hint
         found.mysql_denied = isinstance(error, AccessDenied)
-
-
-# Find a host's own addresses, for a mysqld that listens only on loopback. Bootstrap adds these addresses to
-# bind_address, so that other members can reach mysqld. The inventory's address usually works. But a host behind NAT
-# does not own that address, and a host may resolve its own name to loopback (127.0.1.1 on Debian). In these cases, use
-# the address from which the host connects to the other members.
-
-
-def own_addresses(machine: Host, member: str, others: Sequence[str]) -> tuple[str, ...]:
-    """Return the addresses of this host that other members can connect to.
-
-    `member` is the host's address in the inventory, `others` are those of the other members. Returns nothing if the
-    host has no network. Raises HostError."""
-    return run_python(machine, _FIND, [member, *others], tuple[str, ...])

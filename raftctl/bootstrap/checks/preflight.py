@@ -1,6 +1,4 @@
-"""Check whether hosts can form the cluster. Pure: host facts in, findings out.
-
-The checks of the hosts are here. `server_checks.py` judges their MySQL servers by the table of requirements."""
+"""Check whether hosts and their MySQL servers can form the cluster. Pure: host facts in, findings out."""
 
 from __future__ import annotations
 
@@ -77,33 +75,6 @@ def check_cluster(
     return findings
 
 
-def _servers(
-    cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, repairs: bool, members: Others | None
-) -> Iterator[Finding]:
-    """Judge each mysqld by the table of requirements."""
-    servers = [
-        server_of(host, found.mysql, cluster.engine, is_set_up=found.config is not None, options=_options(found))
-        for host in cluster.hosts
-        if (found := facts[host.name]).mysql is not None
-    ]
-    outside = members or Others()
-    are_all = outside.are_all and len(servers) == sum(host.has_mysql for host in cluster.hosts)
-    for server in servers:
-        others = Others([*outside.servers, *(other for other in servers if other is not server)], are_all)
-        is_planned = is_to_be_configured(facts[server.name], repairs=repairs)
-        is_lenient = repairs and server.is_set_up and members is None
-        yield from check_server(server, others, is_planned=is_planned, is_lenient=is_lenient)
-
-
-def _options(found: HostFacts) -> dict[str, str]:
-    """Return what mysqld's option files say now."""
-    if found.startup is None or found.mysql is None:
-        return {}
-    with contextlib.suppress(MySQLError):  # a version that raftctl does not support
-        return {one.name: one.value for one in found.startup.options(ServerVersion.parse(found.mysql.version))}
-    return {}
-
-
 def _existing_group(
     cluster: ClusterInventory, facts: Mapping[str, HostFacts], servers: Mapping[str, ServerFacts]
 ) -> Iterator[Finding]:
@@ -124,7 +95,7 @@ def _existing_group(
         yield warning(cluster.name, "group", what, fix)
 
 
-def is_to_be_configured(found: HostFacts, *, repairs: bool = False) -> bool:
+def _is_to_be_configured(found: HostFacts, *, repairs: bool) -> bool:
     """Whether bootstrap's plan corrects mysqld's settings, so that a wrong one is no failure."""
     return found.startup is not None and (repairs or found.config is None)
 
@@ -154,7 +125,7 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
         yield failure(
             host.name, "settings", f"cannot read mysqld's option files: {found.startup_error}", "run it as root"
         )
-    if is_to_be_configured(found, repairs=repairs):
+    if _is_to_be_configured(found, repairs=repairs):
         yield from _address(host, found, found.mysql)
 
 
@@ -219,13 +190,14 @@ def _address(host: InventoryHost, found: HostFacts, mysql: ServerFacts) -> Itera
         yield failure(host.name, "network", what, "set bind_address = ADDRESS in the option file of mysqld")
 
 
-# Check the clock offsets, the free disk space and the kernels, as measured on the hosts. raftctl's decisions do not
-# depend on wall-clock time. But wrong clocks make history, logs and replication lag misleading. A host also rejects new
-# certificates if it is over a day behind the operator's machine.
+# --- clocks, disks and kernels ------------------------------------------------------------------------
 
 
 def check_hosts(facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
-    """Check the clock and the disks of each host that could be measured."""
+    """Check the clock and the disks of each host that could be measured.
+
+    raftctl's decisions do not depend on wall-clock time. But wrong clocks make history, logs and replication lag
+    misleading. A host also rejects new certificates if it is over a day behind the operator's machine."""
     clocks = {name: found.measures.clock for name, found in facts.items() if found.measures is not None}
     largest = max(((_data_bytes(found), name) for name, found in facts.items()), default=(0, ""))
     for name, found in facts.items():
@@ -302,7 +274,34 @@ def size(count: int) -> str:
     return f"{value:.1f} TiB"
 
 
-# Judge a host's mysqld by the table of requirements, and report the result as findings.
+# --- mysqld, by the table of requirements -------------------------------------------------------------
+
+
+def _servers(
+    cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, repairs: bool, members: Others | None
+) -> Iterator[Finding]:
+    """Judge each mysqld by the table of requirements."""
+    servers = [
+        server_of(host, found.mysql, cluster.engine, is_set_up=found.config is not None, options=_options(found))
+        for host in cluster.hosts
+        if (found := facts[host.name]).mysql is not None
+    ]
+    outside = members or Others()
+    are_all = outside.are_all and len(servers) == sum(host.has_mysql for host in cluster.hosts)
+    for server in servers:
+        others = Others([*outside.servers, *(other for other in servers if other is not server)], are_all)
+        is_planned = _is_to_be_configured(facts[server.name], repairs=repairs)
+        is_lenient = repairs and server.is_set_up and members is None
+        yield from check_server(server, others, is_planned=is_planned, is_lenient=is_lenient)
+
+
+def _options(found: HostFacts) -> dict[str, str]:
+    """Return what mysqld's option files say now."""
+    if found.startup is None or found.mysql is None:
+        return {}
+    with contextlib.suppress(MySQLError):  # a version that raftctl does not support
+        return {one.name: one.value for one in found.startup.options(ServerVersion.parse(found.mysql.version))}
+    return {}
 
 
 def server_of(
@@ -347,10 +346,9 @@ def check_server(server: Server, others: Others, *, is_planned: bool, is_lenient
 
 def _severity(violation: Violation, server: Server) -> Severity:
     row = violation.requirement
-    is_harmless = row.consequence is Consequence.NOT_PROMOTABLE and server.role is not MemberRole.DATA
-    return (
-        Severity.WARN if row.consequence is Consequence.WARN or row.when in CAN_WAIT or is_harmless else Severity.FAIL
-    )
+    if row.consequence is Consequence.NOT_PROMOTABLE and server.role is not MemberRole.DATA:
+        return Severity.WARN  # it is never promoted anyway
+    return Severity.WARN if row.consequence is Consequence.WARN or row.when in CAN_WAIT else Severity.FAIL
 
 
 def _passes(server: Server) -> Iterator[Finding]:
@@ -369,11 +367,10 @@ def _values(server: Server, names: Iterable[str]) -> str:
     return ", ".join(f"{name} {server.value(name, '?')}" for name in names)
 
 
-# Check what a running cluster would lose by an upgrade from a release that ignored filters.
-
-
 def check_upgrade(cluster: ClusterInventory, facts: Mapping[str, HostFacts], state: ClusterState) -> list[Finding]:
-    """Name the replicas that become unfit. Fail if writes would then wait."""
+    """Name the replicas that become unfit by an upgrade from a release that ignored filters.
+
+    Fail if writes would then wait."""
     if state.engine is not Engine.SEMI_SYNC:
         return []
     servers = [

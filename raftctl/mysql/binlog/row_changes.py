@@ -45,7 +45,7 @@ def prove(conn: Connection, suspects: GTIDSet, *, timeout: float, after: Positio
     proven: list[Interval] = []
     kinds, writes = set(), 0
     for transaction in newest_first(conn, suspects, timeout=timeout, after=after):
-        if kind := harmless_kind(transaction, engine_of):
+        if kind := kind_without_row_changes(transaction, engine_of):
             proven.append(transaction.gtid)
             kinds.add(kind)
         elif (writes := writes + 1) >= _WRITES_MAX:
@@ -58,7 +58,7 @@ def _engine_of(conn: Connection, table: Name) -> str:
     return engine.decode() if isinstance(engine, bytes) else engine
 
 
-def harmless_kind(transaction: LoggedTransaction, engine_of: EngineOf) -> str | None:
+def kind_without_row_changes(transaction: LoggedTransaction, engine_of: EngineOf) -> str | None:
     """Say in a word or two what a harmless transaction did. Return None if it may have changed durable data."""
     events = [event for event in transaction.events if event.kind != "Transaction_payload"]  # its content follows it
     if not transaction.is_whole or not events:
@@ -71,10 +71,10 @@ def harmless_kind(transaction: LoggedTransaction, engine_of: EngineOf) -> str | 
         return EMPTY
     if len(events) > 1 or events[0].kind != "Query":
         return None
-    return _harmless_statement(Statement(events[0].info), engine_of)
+    return _kind_of_statement(Statement(events[0].info), engine_of)
 
 
-def _harmless_statement(statement: Statement, engine_of: EngineOf) -> str | None:
+def _kind_of_statement(statement: Statement, engine_of: EngineOf) -> str | None:
     for words in _ALWAYS:
         if statement.take(*words):
             return " ".join(words)

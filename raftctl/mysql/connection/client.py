@@ -37,16 +37,9 @@ from raftctl.secret import Secret
 from raftctl.socket_owner import ForeignSocket, peer_credentials, require_mysqld
 from raftctl.waiting import Deadline, wait_until
 
-Row = dict[str, Any]
-Password = Secret | Callable[[], Secret]
-Argument = str | int | float | Secret | None
-
-_POLL_SECONDS = 0.002
-_SERVER_LOST = 2013  # CR_SERVER_LOST
-_PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
-
+# Import PyMySQL without `cryptography`, which would cost every process 10 MB of memory. PyMySQL needs it only to send
+# passwords over plain TCP, and `connect` uses unix sockets and TLS. Other modules can import it as usual.
 _HEAVY = "cryptography"
-
 if _HEAVY in sys.modules:
     import pymysql
 else:
@@ -55,6 +48,14 @@ else:
         import pymysql
     finally:
         del sys.modules[_HEAVY]
+
+Row = dict[str, Any]
+Password = Secret | Callable[[], Secret]
+Argument = str | int | float | Secret | None
+
+_POLL_SECONDS = 0.002
+_SERVER_LOST = 2013  # CR_SERVER_LOST
+_PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -382,12 +383,10 @@ def _code_and_text(error: pymysql.MySQLError) -> tuple[int, str]:
     return code, str(rest[0]) if rest and rest[0] else "the connection is closed"
 
 
-# Remove passwords from the server's error messages. A message may quote a part of the statement: escaped, cut anywhere,
-# and with `?` for characters that it cannot show.
-
-
 def masked(text: str, secrets: Iterable[Secret]) -> str:
-    """Return `text` with `***` for each secret, and for each piece of one."""
+    """Return `text` with `***` for each secret, and for each piece of one.
+
+    The server may quote a part of the statement: escaped, cut anywhere, and with `?` for what it cannot show."""
     hidden = {place for secret in secrets if secret for span in _spans(text, secret) for place in range(*span)}
     runs = groupby(enumerate(text), key=lambda found: found[0] in hidden)
     return "".join("***" if is_hidden else "".join(char for _, char in run) for is_hidden, run in runs)
@@ -406,8 +405,3 @@ def _spans(text: str, secret: Secret) -> Iterator[tuple[int, int]]:
 
 def _pattern(piece: str) -> str:
     return "".join(re.escape(char) if char.isascii() else f"[{char}?]" for char in piece)
-
-
-# PyMySQL without `cryptography`, which would cost every process 10 MB of memory. PyMySQL needs it only to send
-# passwords over plain TCP. raftctl uses unix sockets and TLS (`client.connect`), where passwords need no extra
-# encryption. Other modules can import `cryptography` as usual.

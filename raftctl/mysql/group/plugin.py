@@ -403,7 +403,7 @@ def _bootstrapping(conn: Connection, *, timeout: float) -> Iterator[None]:
                 other.execute(_FORBID_FOUNDING)
 
 
-# Group Replication: deal with the clients that stand in a group's way. Each function raises MySQLError.
+# --- clients that stand in a group's way --------------------------------------------------------------
 
 
 def end_transactions(conn: Connection, *, older_than_seconds: int, timeout: float) -> list[str]:

@@ -1,4 +1,6 @@
-"""The facts that a running controller reads for the table of requirements. All of it is cheap, and changes nothing."""
+"""What a running controller reads about its server's fitness: settings, filters, engines and reports of damage.
+
+All of it is cheap, and changes nothing."""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
 LOSSY: Final = "replica_type_conversions = ALL_LOSSY"
 
 _FILTERS: Final = "SELECT JSON_ARRAYAGG(JSON_ARRAY(FILTER_NAME, FILTER_RULE)) FROM performance_schema"
-_BY_HAND: Final = f"""SELECT JSON_OBJECT(
+_REPLICATION_OPTIONS: Final = f"""SELECT JSON_OBJECT(
   'global', ({_FILTERS}.replication_applier_global_filters),
   'own', ({_FILTERS}.replication_applier_filters WHERE CHANNEL_NAME = ''),
   'mode', @@GLOBAL.replica_exec_mode,
@@ -48,6 +50,7 @@ _ROWS_SUFFIXES: Final = {".MYD": 0, ".CSV": 0, ".ARZ": 100}  # with the size of 
 # key and always grows, even if the clock is set back (measured). PRIO excludes failures of IMPORT TABLESPACE, which are
 # only warnings. Two codes report damage without the word "corrupt": a page that is newer than the redo log
 # (ER_IB_MSG_146), and a redo log that ends before the newest page (ER_IB_MSG_737).
+# Manual: https://dev.mysql.com/doc/refman/8.4/en/performance-schema-error-log-table.html
 _CORRUPTION = """
 SELECT ERROR_CODE AS code, DATA AS text FROM performance_schema.error_log
 WHERE SUBSYSTEM = 'InnoDB' AND PRIO = 'Error'
@@ -58,11 +61,11 @@ ORDER BY LOGGED LIMIT 1
 _TEXT_MAX = 300
 
 
-def with_by_hand(conn: Connection, seen: MySQLObservation) -> MySQLObservation:
-    """Add what a DBA has set by hand, in one round trip without locks.
+def with_replication_options(conn: Connection, seen: MySQLObservation) -> MySQLObservation:
+    """Add the replication filters, the delay and the named channels, in one round trip without locks.
 
     Call it after `observe`: then no transaction of `seen` was applied under a filter that is set only later."""
-    found = json.loads(conn.scalar(_BY_HAND))
+    found = json.loads(conn.scalar(_REPLICATION_OPTIONS))
     filters = filter_texts(split_rules([*(found["global"] or ()), *(found["own"] or ())]))
     if found["mode"] == "IDEMPOTENT":
         filters.add(IDEMPOTENT)
@@ -74,12 +77,12 @@ def with_by_hand(conn: Connection, seen: MySQLObservation) -> MySQLObservation:
         OtherChannel(name, join_address(host, port), runs=set(threads) != {"OFF"})
         for name, host, port, *threads in sorted(found["channels"] or ())
     )
-    by_hand, channel = ByHand(tuple(sorted(filters)), found["delay"] or 0, tuple(channels)), seen.channel
-    if channel is not None and by_hand.delay_seconds and found["remaining"] is not None:
+    options, channel = ByHand(tuple(sorted(filters)), found["delay"] or 0, tuple(channels)), seen.channel
+    if channel is not None and options.delay_seconds and found["remaining"] is not None:
         # While the applier waits for the delay, no other table shows the transaction that is next.
-        lag = max(channel.apply_lag_seconds or 0.0, float(by_hand.delay_seconds - found["remaining"]))
+        lag = max(channel.apply_lag_seconds or 0.0, float(options.delay_seconds - found["remaining"]))
         channel = msgspec.structs.replace(channel, apply_lag_seconds=lag)
-    return msgspec.structs.replace(seen, by_hand=by_hand, channel=channel)
+    return msgspec.structs.replace(seen, by_hand=options, channel=channel)
 
 
 def read_settings(conn: Connection) -> ServerFacts:
@@ -104,6 +107,17 @@ def completed_clone(conn: Connection) -> str:
     """Return when the CLONE began from which this server has its data, "" if there is none."""
     began = "SELECT CAST(BEGIN_TIME AS CHAR) FROM performance_schema.clone_status WHERE STATE = 'Completed'"
     return str(conn.scalar(began) or "")
+
+
+def innodb_corruption(conn: Connection) -> str:
+    """Return InnoDB's first report of damaged data since mysqld's start, else "".
+
+    This reads only the error log, so it finds only damage that some query has already hit. Raises MySQLError."""
+    rows = conn.query(_CORRUPTION)
+    if not rows:
+        return ""
+    text = " ".join(str(rows[0]["text"]).split())
+    return f"{rows[0]['code']}: {text[:_TEXT_MAX]}"
 
 
 class OtherEngines:
@@ -141,18 +155,3 @@ def _list(schema: Path) -> dict[str, Path | None]:
 
 def _has_rows(file: Path | None) -> bool:
     return file is not None and file.exists() and file.stat().st_size > _ROWS_SUFFIXES[file.suffix]
-
-
-# Find reports of damaged data in mysqld's error log, read through SQL. Manual:
-# https://dev.mysql.com/doc/refman/8.4/en/performance-schema-error-log-table.html
-
-
-def innodb_corruption(conn: Connection) -> str:
-    """Return InnoDB's first report of damaged data since mysqld's start, else "".
-
-    This reads only the error log, so it finds only damage that some query has already hit. Raises MySQLError."""
-    rows = conn.query(_CORRUPTION)
-    if not rows:
-        return ""
-    text = " ".join(str(rows[0]["text"]).split())
-    return f"{rows[0]['code']}: {text[:_TEXT_MAX]}"

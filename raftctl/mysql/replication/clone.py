@@ -28,8 +28,8 @@ _XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account with
 _STATEMENT_SECONDS = 5.0
 DROP_DATA = "DROP DATA"  # the first stage
 
-FILE: Final = Path("/etc/mysql/debian.cnf")
-USER: Final = "debian-sys-maint"
+_DEBIAN_FILE: Final = Path("/etc/mysql/debian.cnf")
+DEBIAN_USER: Final = "debian-sys-maint"
 
 
 class AfterClone(enum.Enum):
@@ -183,29 +183,23 @@ def is_cloning(conn: Connection) -> bool:
     return progress is not None and progress.state == "In Progress"
 
 
-# Keep the account with which Debian's and Ubuntu's packages rotate logs and upgrade MySQL. Its password is different on
-# every host, and a CLONE replaces it with the donor's.
+def restore_debian_password(conn: Connection) -> None:
+    """Give DEBIAN_USER this host's password again, if a CLONE has brought the donor's. Raises MySQLError.
 
-
-def restore_password(conn: Connection, file: Path = FILE) -> bool:
-    """Give the account this host's password again, if a CLONE has replaced it. Return whether it was changed.
-
-    Raises MySQLError."""
+    Debian's and Ubuntu's packages rotate logs and upgrade MySQL with that account. Each host has another password."""
     try:
-        data = file.read_bytes()
+        data = _DEBIAN_FILE.read_bytes()
     except OSError:
-        return False
+        return
     options = read_options("", {"client"}, read={"": data}.get, list_directory=lambda _: ())
     login = {option.name: option.value for option in options}
-    if login.get("user") != USER or not login.get("password") or not last_clone(conn):
-        return False
-    if not conn.scalar("SELECT COUNT(*) FROM mysql.user WHERE user = %s AND host = 'localhost'", (USER,)):
-        return False
+    if login.get("user") != DEBIAN_USER or not login.get("password") or not last_clone(conn):
+        return
+    if not conn.scalar("SELECT COUNT(*) FROM mysql.user WHERE user = %s AND host = 'localhost'", (DEBIAN_USER,)):
+        return
     password = Secret(login["password"])
     try:
-        connect(replace(conn.endpoint, user=USER, password=password, program="")).close()
+        connect(replace(conn.endpoint, user=DEBIAN_USER, password=password, program="")).close()
     except AccessDenied:
         with changing_accounts(conn) as change:
-            change.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (USER, password))
-        return True
-    return False
+            change.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (DEBIAN_USER, password))

@@ -266,8 +266,8 @@ def _dba_privileges(server: Server, _: Others) -> str | None:
 )
 def _anonymous_accounts(server: Server, _: Others) -> Seen | None:
     is_local = server.address in LOOPBACK and not server.is_on("skip_name_resolve")
-    harmless = {"", "%"} if is_local else {"", "%", "localhost"}
-    accounts = ", ".join(f"''@{host!r}" for host in server.facts.anonymous_hosts if host not in harmless)
+    allowed = {"", "%"} if is_local else {"", "%", "localhost"}
+    accounts = ", ".join(f"''@{host!r}" for host in server.facts.anonymous_hosts if host not in allowed)
     return Seen(f"the anonymous account {accounts} exists", f"run DROP USER {accounts}") if accounts else None
 
 

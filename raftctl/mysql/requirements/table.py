@@ -17,13 +17,6 @@ from raftctl.mysql.requirements import access, data, equal, replication, server
 from raftctl.mysql.requirements.row import REPAIR, RUN_BOOTSTRAP, Others, Requirement, Section, Seen, Server, Violation
 from raftctl.mysql.server_config import Setting, When, member_settings
 
-UNFIT: Final = frozenset(
-    {
-        *("innodb-writable", "read-only-transactions", "redo-log", "networking"),
-        *("same-table-name-case", "unique-server-id"),
-    }
-)
-
 CAN_WAIT: Final = (When.RESTART_LATER, When.RESTART_REPLICA)  # the cluster works until mysqld's next start
 
 # Other rows judge the first two. For the rest, every running value can be right: the controller switches them.
@@ -46,7 +39,7 @@ _WORDS: Final = {"1": "ON", "0": "OFF"}
 @functools.cache
 def sections(engine: Engine) -> tuple[Section, ...]:
     """Return the rows that apply to an engine, by subject."""
-    every = (server.ROWS, access.ROWS, replication.ROWS, data.ROWS, equal.ROWS, rows(engine))
+    every = (server.ROWS, access.ROWS, replication.ROWS, data.ROWS, equal.ROWS, _setting_rows(engine))
     return tuple(Section(one.title, [row for row in one.rows if row.engine in (None, engine)]) for one in every)
 
 
@@ -70,10 +63,15 @@ def violations(
     return found
 
 
-# The table of requirements, as a running controller evaluates it for its own mysqld. It judges the rows whose facts are
-# cheap to read. `raftctl doctor` judges all of them. Filters have a history, so `data_record.py` judges them.
+# --- in a running controller --------------------------------------------------------------------------
 
 
+UNFIT: Final = frozenset(
+    {
+        *("innodb-writable", "read-only-transactions", "redo-log", "networking"),
+        *("same-table-name-case", "unique-server-id"),
+    }
+)
 """A server that violates one of these rows could not take over, or could not follow another member."""
 
 NOTICED: Final = frozenset(
@@ -101,13 +99,17 @@ def described(violation: Violation) -> Violated:
 
 
 def judge_running(server: Server, others: Others) -> tuple[Violated, ...]:
+    """Judge the rows whose facts are cheap to read. `raftctl doctor` judges all of them.
+
+    Filters have a history, so `data_record.py` judges them."""
     return tuple(map(described, violations(server, others, only=is_watched)))
 
 
-# The rows that bootstrap repairs with a setting. `server_config.py` and the engine's profile define them.
+# --- settings that bootstrap repairs ------------------------------------------------------------------
 
 
-def rows(engine: Engine) -> Section:
+def _setting_rows(engine: Engine) -> Section:
+    """`server_config.py` and the engine's profile define them."""
     every = member_settings(
         version=MINIMUM,
         server_id=1,

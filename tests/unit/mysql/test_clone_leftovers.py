@@ -2,7 +2,7 @@
 
 import os
 
-from raftctl.mysql.data_directory import remove_stale
+from raftctl.mysql.data_directory import remove_clone_leftovers
 from raftctl.mysql.observe.files import ServerFiles
 
 
@@ -17,9 +17,9 @@ def test_a_saved_file_goes_only_if_mysql_could_not_start_with_it(tmp_path):
     kept += [data / "ib_buffer_pool", data / "ib_buffer_pool.#clone_save"]  # needed to roll back
     for path in stale + kept:
         path.touch()
-    assert remove_stale(files) == []
+    assert remove_clone_leftovers(files) == []
 
     (data / "#clone/#replace_files").write_bytes(b"./ibdata1\n./mysql.ibd\nib_buffer_pool\n\0\0\0")
     (data / "#clone/#old_files").write_text(f"{undo}/undo_001\n./ibdata1\n")
-    assert remove_stale(files) == [str(path) for path in stale]
+    assert remove_clone_leftovers(files) == [str(path) for path in stale]
     assert [path.exists() for path in stale + kept] == [False] * len(stale) + [True] * len(kept)

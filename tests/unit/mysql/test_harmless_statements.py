@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.gtid import Interval
-from raftctl.mysql.binlog.row_changes import harmless_kind
+from raftctl.mysql.binlog.row_changes import kind_without_row_changes
 from raftctl.mysql.binlog.search import LoggedEvent, LoggedTransaction
 
 ENGINES = {("a`b", "m"): "MEMORY", ("app", "t"): "InnoDB"}
@@ -14,7 +14,7 @@ ENGINES = {("a`b", "m"): "MEMORY", ("app", "t"): "InnoDB"}
 def is_harmless(*statements: str, is_whole: bool = True) -> bool:
     events = tuple(LoggedEvent("Query", statement) for statement in statements)
     transaction = LoggedTransaction(Interval("", "", 1, 1), events, is_whole)
-    return harmless_kind(transaction, lambda table: ENGINES.get(table, "")) is not None
+    return kind_without_row_changes(transaction, lambda table: ENGINES.get(table, "")) is not None
 
 
 @pytest.mark.parametrize(
