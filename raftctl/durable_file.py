@@ -20,14 +20,14 @@ def replacing(path: Path, *, mode: int) -> Iterator[BinaryIO]:
     """Yield a new file. It replaces `path`, on disk, only if the `with` block ends without an error. Raises OSError."""
     draft = path.with_name(f".{path.name}.tmp")
     draft.unlink(missing_ok=True)  # one that is left over may have another mode, or be a link
-    try:
-        with open(draft, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+    with open(draft, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        try:
             yield file
             file.flush()
             os.fsync(file.fileno())
-    except BaseException:
-        draft.unlink(missing_ok=True)
-        raise
+        except BaseException:
+            draft.unlink(missing_ok=True)
+            raise
     draft.replace(path)
     sync_directory(path.parent)
 

@@ -314,7 +314,7 @@ def leave(conn: Connection, *, timeout: float) -> None:
 def set_primary(conn: Connection, server_uuid: str, *, running_transactions_seconds: int, timeout: float) -> None:
     """Make `server_uuid` the primary. `conn` may be a connection to any member.
 
-    Running transactions have `running_transactions_seconds` seconds to commit. Then MySQL ends their sessions.
+    Running transactions have `running_transactions_seconds` to commit. Then MySQL ends their sessions.
     Before 8.0.29, MySQL has no such limit and waits until they have ended."""
     statement = "SELECT group_replication_set_as_primary(%s /*!80029 , %s */)"
     conn.execute(statement, (server_uuid, running_transactions_seconds), timeout=timeout)
