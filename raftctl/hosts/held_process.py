@@ -1,4 +1,4 @@
-"""Kill a process, and verify that it has ended. `MysqldKiller` is the only way in which raftctl kills mysqld (rule R8).
+"""Kill a process, and notice that it has ended. `MysqldKiller` is the only way in which raftctl kills mysqld (rule R8).
 
 Standard library only: the watchdog imports this module, and `force-members` sends it to the hosts."""
 
@@ -10,8 +10,6 @@ import os
 import select
 import signal
 import socket
-import struct
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -20,17 +18,15 @@ from typing import Final
 
 from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager, Unit
-from raftctl.socket_owner import require_mysqld
+from raftctl.socket_owner import peer_credentials, require_mysqld
+from raftctl.waiting import wait_until
 
 KILL_SECONDS: Final = 5.0
 QUERY_SECONDS: Final = 0.5
 POLL_SECONDS: Final = 0.05
 _EXIT_POLL_SECONDS: Final = 0.005
-_STATE, _THREADS = 0, 17  # field indexes in proc_pid_stat(5), after the process name
-_CREDENTIALS: Final = struct.Struct("3i")  # ucred: process, user, group
-
 _PIDFD_THREAD: Final = os.O_EXCL  # pidfd_open(2), since Linux 6.9
-_FLAGS, _PENDING_SIGNALS = 6, 28  # field indexes in proc_pid_stat(5); 0 is the field after the process name
+_STATE, _FLAGS, _THREADS, _PENDING_SIGNALS = 0, 6, 17, 28  # in proc_pid_stat(5); 0 is the field after the process name
 _EXITING: Final = 0x4 | 0x400  # PF_EXITING, PF_SIGNALED
 
 
@@ -94,10 +90,7 @@ class HeldProcess:
 
     def _ends_within(self, seconds: float) -> bool:
         if not self._is_pidfd:
-            deadline = time.monotonic() + seconds
-            while not self._is_gone() and time.monotonic() < deadline:
-                time.sleep(_EXIT_POLL_SECONDS)
-            return self._is_gone()
+            return wait_until(self._is_gone, timeout=seconds, every=_EXIT_POLL_SECONDS)
         end = select.poll()
         end.register(self._descriptor, select.POLLIN)
         return bool(end.poll(seconds * 1000))
@@ -172,11 +165,9 @@ class MysqldKiller:
         if pid is not None and self._main_pid() not in (pid, None):
             return  # it has ended, and its service has started another one
         self.services.kill(Unit.MYSQLD, timeout=self.timeout)
-        deadline = time.monotonic() + self.timeout
-        while self.runs():  # the service manager reports success even if it had nothing to kill
-            if time.monotonic() >= deadline:
-                raise HostError("mysqld still listens, and its process is unknown; if you started it by hand, kill it")
-            time.sleep(POLL_SECONDS)
+        # The service manager reports success even if it had nothing to kill.
+        if not wait_until(lambda: not self.runs(), timeout=self.timeout, every=POLL_SECONDS):
+            raise HostError("mysqld still listens, and its process is unknown; if you started it by hand, kill it")
 
     def _main_pid(self) -> int | None:
         try:
@@ -194,21 +185,18 @@ class MysqldKiller:
                 probe.setblocking(False)
                 probe.connect(f"/proc/self/fd/{file}")
                 require_mysqld(probe, self.unix_socket, self.unit)
-                found = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+                return peer_credentials(probe)[:2]
         except BlockingIOError:  # its queue of connections is full
             return None, None
         except OSError:
             return None
-        return _CREDENTIALS.unpack(found)[:2]
-
-
-# Notice at once that a process has died. Linux first frees the memory of a dead process. Only then does it close the
-# process's sockets and report the exit. For mysqld that takes a tenth of a second, and with a large buffer pool many
-# seconds.
 
 
 def is_dying(pid: int) -> bool:
-    """Whether the process has been killed or has begun to exit. False if that is unknown."""
+    """Whether the process has been killed or has begun to exit. False if that is unknown.
+
+    Linux first frees the memory of a dead process. Only then does it close the process's sockets and report the exit.
+    For mysqld that takes a tenth of a second, and with a large buffer pool many seconds."""
     try:
         fields = Path(f"/proc/{pid}/task/{pid}/stat").read_bytes().rpartition(b")")[2].split()
         return bool(int(fields[_FLAGS]) & _EXITING or int(fields[_PENDING_SIGNALS]) & 1 << signal.SIGKILL - 1)

@@ -1,4 +1,4 @@
-"""Read an inventory file, check it, and return it as an `Inventory`."""
+"""Read an inventory, check it, and return it as an `Inventory`. Show and change settings under their names there."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -104,7 +104,7 @@ def load_inventory(path: str | Path) -> Inventory:
 
     Raises UsageError, which says where the first fault is."""
     path = Path(path)
-    return inventory_from(read_inventory(path), path)
+    return _inventory_from(read_inventory(path), path)
 
 
 def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Inventory:
@@ -114,10 +114,10 @@ def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Invento
     tree = GroupTree()
     tree.add(parse_yaml(data, name=str(path)), name=str(path))
     tree.finish()
-    return inventory_from(tree, Path(path))
+    return _inventory_from(tree, Path(path))
 
 
-def inventory_from(tree: GroupTree, path: Path) -> Inventory:
+def _inventory_from(tree: GroupTree, path: Path) -> Inventory:
     """Build the model from the groups read from `path`. Raises UsageError."""
     names = [name for name in tree.groups if "raftctl" in tree.variables_of_group(name)]
     names = [name for name in names if tree.hosts_of(name) or not name.startswith(FOR_ANCHORS)]
@@ -198,7 +198,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
         values["raft.heartbeat_interval"] = None
     values |= changes
-    if is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
+    if _is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
         values["vip.interface"] = None  # it goes with the address
     for name, value in values.items():
         if name not in known and name not in SETTINGS:
@@ -241,34 +241,59 @@ def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[st
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
 
 
+def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
+    """Return all settings, with their defaults. Under `mysql`, a value that differs between hosts is left out."""
+    settings = cluster.settings
+    servers = [host for host in cluster.hosts if host.has_mysql]
+    mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
+    flat = {
+        "engine": cluster.engine.value,
+        **{name: value for name, value in as_written(settings, cluster.engine).items() if value is not None},
+        **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
+        **({"group.group_name": settings.group_name} if settings.group_name else {}),
+        "raft.log_batch_size": cluster.log_batch_size,
+        "monitoring.enabled": cluster.monitoring,
+        **{f"mysql.{key}": values.pop() for key, values in mysql.items() if len(values) == 1},
+        "mysql.admin_user": cluster.admin.user,
+        **({"mysql.admin_password_file": cluster.admin.password_file} if cluster.admin.password_file else {}),
+        **{f"hooks.{name}": program for name, program in cluster.hooks.items()},
+        **({"notify.urls": [masked(url) for url in cluster.notify.urls]} if cluster.notify.urls else {}),
+        **({"notify.urls_file": cluster.notify.urls_file} if cluster.notify.urls_file else {}),
+        "notify.level": cluster.notify.level.value,
+    }
+    nested: dict[str, Any] = {}
+    for name, value in flat.items():
+        _put(nested, name, value, ())
+    return nested
+
+
+class _MySQLDefaults(NamedTuple):
+    """What the section `mysql` says for all hosts. `unnamed`: see `InventoryHost`."""
+
+    port: int
+    socket: str
+    service: str
+    unnamed: list[str]
+
+
 def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInventory:
     if _CLUSTER_NAME.fullmatch(name) is None:
         fault((name,), "a cluster name must have 1 to 64 characters: letters, digits, '-', '_' or '.'")
     mysql = top.section("mysql")
-    mysql_port = mysql.port("port", model.MYSQL_PORT)
-    mysql_socket = mysql.absolute_path("socket", model.MYSQL_SOCKET)
-    mysql_service = _service(mysql, "service", model.MYSQL_SERVICE)
+    defaults = _MySQLDefaults(
+        port=mysql.port("port", model.MYSQL_PORT),
+        socket=mysql.absolute_path("socket", model.MYSQL_SOCKET),
+        service=_service(mysql, "service", model.MYSQL_SERVICE),
+        unnamed=[f"mysql_{key}" for key in ("port", "socket", "service") if mysql.raw(key) is None],
+    )
     admin = AdminLogin(
         user=mysql.text("admin_user", "root", pattern=r"[^\x00-\x1f\x7f]{1,32}", form="a user name"),
         password_file=mysql.absolute_path("admin_password_file", ""),
     )
-    unnamed = frozenset(f"mysql_{key}" for key in ("port", "socket", "service") if mysql.raw(key) is None)
     mysql.done()
     raft, failover = top.section("raft"), top.section("failover")
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
-    hosts = tuple(
-        _host(
-            host,
-            name,
-            tree,
-            path,
-            unnamed,
-            mysql_port=mysql_port,
-            mysql_socket=mysql_socket,
-            mysql_service=mysql_service,
-        )
-        for host in tree.hosts_of(name)
-    )
+    hosts = tuple(_host(host, name, tree, path, defaults) for host in tree.hosts_of(name))
     engine = top.choice("engine", Engine.SEMI_SYNC)
     group = group_settings(top, engine)
     election_timeout = raft.duration("election_timeout", 1.0, low=ELECTION_TIMEOUT_MIN)
@@ -288,12 +313,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         engine=engine,
         settings=Settings(
             durability=durability,
-            durability_policy=top.text(
-                "durability_policy",
-                default_policy(data_names(hosts)),
-                pattern="strict|available",
-                form="strict or available",
-            ),
+            durability_policy=top.word("durability_policy", default_policy(data_names(hosts)), ("strict", "available")),
             acknowledge_from=(acknowledge_from or "memory") if has_acks else "disk",
             failover_automatic=failover.boolean("automatic", True),
             failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
@@ -302,7 +322,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
                 "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
             ),
             **group,
-            **vip_settings(top),
+            **_vip_settings(top),
         ),
         group_settings=group,
         acknowledge_from=acknowledge_from,
@@ -318,24 +338,14 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
 
 
 def _acknowledge_from(top: Fields, engine: Engine) -> str:
-    named = top.text("acknowledge_from", "", pattern="memory|disk", form="memory or disk")
+    named = top.word("acknowledge_from", "", ("memory", "disk"))
     if engine is Engine.GROUP and named == "disk":
         hint = "remove it, or use `engine: semi-sync`: see docs/durability.md"
         top.fault("acknowledge_from", "cannot be disk: a MySQL group always acknowledges from memory", hint=hint)
     return "" if engine is Engine.GROUP else named
 
 
-def _host(
-    name: str,
-    cluster: str,
-    tree: GroupTree,
-    path: Path,
-    unnamed: frozenset[str],
-    *,
-    mysql_port: int,
-    mysql_socket: str,
-    mysql_service: str,
-) -> InventoryHost:
+def _host(name: str, cluster: str, tree: GroupTree, path: Path, mysql: _MySQLDefaults) -> InventoryHost:
     if not is_valid(name):
         fault((cluster, name), f"a host name must be {NAME_RULE}")
     variables = tree.variables_of(name)
@@ -360,9 +370,9 @@ def _host(
         connection=connection,
         ssh=ssh,
         address=_address(own, "address", ssh.host),
-        mysql_port=own.port("mysql_port", mysql_port),
-        mysql_socket=own.absolute_path("mysql_socket", mysql_socket),
-        mysql_service=_service(own, "mysql_service", mysql_service),
+        mysql_port=own.port("mysql_port", mysql.port),
+        mysql_socket=own.absolute_path("mysql_socket", mysql.socket),
+        mysql_service=_service(own, "mysql_service", mysql.service),
         raft_port=own.port("raft_port", model.RAFT_PORT),
         api_port=own.port("api_port", model.API_PORT),
         directory=own.absolute_path("dir", model.DIRECTORY),
@@ -370,10 +380,10 @@ def _host(
         zone=own.text("zone", "", pattern=_ZONE, form=f"text of at most {ZONE_LENGTH_MAX} characters"),
         priority=own.integer("priority", 0, low=-PRIORITY_MAX, high=PRIORITY_MAX),
         python=_python(ansible),
-        vip_interface=interface_name(own, "vip_interface"),
+        vip_interface=_interface_name(own, "vip_interface"),
     )
     if host.has_mysql and not host.services:
-        host = msgspec.structs.replace(host, unnamed=frozenset(key for key in unnamed if own.raw(key) is None))
+        host = msgspec.structs.replace(host, unnamed=frozenset(key for key in mysql.unnamed if own.raw(key) is None))
     mistakes.check_names(name, variables, own.known)
     own.done()
     return host
@@ -408,61 +418,28 @@ def _address(fields: Fields, key: str, default: str) -> str:
         return text
 
 
-# Write a cluster's settings as the inventory would have them under `raftctl:`.
-
-
-def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
-    """Return all settings, with their defaults. Under `mysql`, a value that differs between hosts is left out."""
-    settings = cluster.settings
-    servers = [host for host in cluster.hosts if host.has_mysql]
-    mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
-    flat = {
-        "engine": cluster.engine.value,
-        **{name: value for name, value in as_written(settings, cluster.engine).items() if value is not None},
-        **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
-        **({"group.group_name": settings.group_name} if settings.group_name else {}),
-        "raft.log_batch_size": cluster.log_batch_size,
-        "monitoring.enabled": cluster.monitoring,
-        **{f"mysql.{key}": values.pop() for key, values in mysql.items() if len(values) == 1},
-        "mysql.admin_user": cluster.admin.user,
-        **({"mysql.admin_password_file": cluster.admin.password_file} if cluster.admin.password_file else {}),
-        **{f"hooks.{name}": program for name, program in cluster.hooks.items()},
-        **({"notify.urls": [masked(url) for url in cluster.notify.urls]} if cluster.notify.urls else {}),
-        **({"notify.urls_file": cluster.notify.urls_file} if cluster.notify.urls_file else {}),
-        "notify.level": cluster.notify.level.value,
-    }
-    nested: dict[str, Any] = {}
-    for name, value in flat.items():
-        section, _, key = name.rpartition(".")
-        (nested.setdefault(section, {}) if section else nested)[key] = value
-    return nested
-
-
-# Read the inventory's section `vip`, and a host's `raftctl_vip_interface`.
-
-
-def is_unset(value: Any) -> bool:
+def _is_unset(value: Any) -> bool:
     """YAML reads `off` and `no` as false."""
     return value is None or value is False or value == NONE
 
 
-def vip_settings(top: Fields) -> dict[str, Any]:
+def _vip_settings(top: Fields) -> dict[str, Any]:
     """Return the values in the section `vip`, keyed as in `Settings`. Raises UsageError."""
     section, address = top.section("vip"), ""
-    if not is_unset(section.raw("address")):
+    if not _is_unset(section.raw("address")):
         written = section.text("address", "", form="an IP address with its prefix length")
         try:
             address = str(parse_address(written))
         except ValueError as error:
             section.fault("address", f"{error}, not {written!r}", hint="docs/vip.md says how to choose one")
-    interface = interface_name(section, "interface")
+    interface = _interface_name(section, "interface")
     section.done()
     if interface and not address:
         section.fault("interface", "has no effect without vip.address", hint="set that as well, or remove this")
     return {"vip_address": address, "vip_interface": interface}
 
 
-def interface_name(fields: Fields, key: str) -> str:
-    if is_unset(fields.raw(key)):
+def _interface_name(fields: Fields, key: str) -> str:
+    if _is_unset(fields.raw(key)):
         return ""
     return fields.text(key, "", pattern=INTERFACE_NAME, form="an interface such as eth0, without a label such as :1")

@@ -5,13 +5,16 @@ errors can name the line. `raftctl.inventory.ansible` reads the rest."""
 
 from __future__ import annotations
 
+import ast
 import codecs
 import contextlib
 import functools
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping
+import shlex
+import warnings
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,7 +23,6 @@ from raftctl.inventory import ansible
 from raftctl.inventory.ansible import HASH_BEHAVIOUR, configured
 from raftctl.inventory.fields import mapping
 from raftctl.inventory.groups import GroupTree, OtherFileError
-from raftctl.inventory.ini_file import SECTION, parse_ini
 from raftctl.inventory.yaml_file import parse_yaml, read_bytes
 
 _YAML: Final = (".yml", ".yaml", ".json")  # in the order in which Ansible looks for them
@@ -30,6 +32,10 @@ _NO_SOURCE: Final = re.compile(
 _STARTS_LIKE_YAML: Final = re.compile(r"---|%YAML|\{|[^\s=]+\s*:(\s|$)")
 _DEPTH_MAX: Final = 20  # of directories: a symbolic link may form a loop
 
+_INI_SECTION: Final = re.compile(r"\[([^:\]\s]+)(?::(\w+))?\]\s*(?:[#;].*)?")
+_INI_CHILD: Final = re.compile(r"([^:\]\s]+)\s*(?:[#;].*)?")
+_INI_HINT: Final = "sections are [GROUP], [GROUP:vars] and [GROUP:children]; write variables as name=value"
+
 
 def read_inventory(path: Path) -> GroupTree:
     """Read a file or directory, the variables beside it, and Ansible's configuration. Raises UsageError."""
@@ -37,7 +43,7 @@ def read_inventory(path: Path) -> GroupTree:
     behaviour = defaults.pop(HASH_BEHAVIOUR, None)
     tree = GroupTree(defaults=defaults, merges=behaviour is not None and behaviour.value == "merge")
     is_directory = path.is_dir()
-    for source in _sources(path):
+    for source in _files(path, _is_source):
         data = read_bytes(source)
         try:
             documents = _documents(source, data, frozenset(tree.groups))
@@ -53,13 +59,8 @@ def read_inventory(path: Path) -> GroupTree:
     return tree
 
 
-def _sources(path: Path, depth: int = 0) -> Iterator[Path]:
-    if not path.is_dir():
-        yield path
-        return
-    for entry in _entries(path, depth):
-        if not _NO_SOURCE.fullmatch(entry.name) and (entry.is_dir() or entry.is_file()):
-            yield from _sources(entry, depth + 1)
+def _is_source(entry: Path) -> bool:
+    return not _NO_SOURCE.fullmatch(entry.name) and (entry.is_dir() or entry.is_file())
 
 
 def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
@@ -69,11 +70,11 @@ def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
     data = _plain(path, data)
     text = data.decode(errors="replace")
     first = next((line for line in map(str.strip, text.splitlines()) if line and line[0] not in "#;"), "")
-    if not SECTION.fullmatch(first) and (path.suffix in _YAML or not first or _STARTS_LIKE_YAML.match(first)):
+    if not _INI_SECTION.fullmatch(first) and (path.suffix in _YAML or not first or _STARTS_LIKE_YAML.match(first)):
         document = _structure(path, data) if first else None
         is_plugin = isinstance(document, Mapping) and isinstance(document.get("plugin"), str)
         return [ansible.listed(path) if is_plugin else document]
-    return parse_ini(text, name=str(path), known=groups)
+    return _parse_ini(text, name=str(path), known=groups)
 
 
 def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
@@ -82,7 +83,7 @@ def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
     found = next((place for place in places if os.access(place, os.F_OK)), None)
     if found is None and (base / kind).is_dir() and not os.access(base / kind, os.X_OK):
         raise UsageError(f"cannot read {base / kind}", hint="run this as a user that may read the directory")
-    for path in _variable_files(found) if found and "/" not in name else ():
+    for path in _files(found, _holds_variables) if found and "/" not in name else ():
         data = b""
         try:
             data = _plain(path, read_bytes(path))
@@ -93,25 +94,25 @@ def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
             raise OtherFileError(error.what, causes=error.causes, hint=error.hint) from None
 
 
-def _variable_files(path: Path, depth: int = 0) -> Iterator[Path]:
+def _holds_variables(entry: Path) -> bool:
+    if entry.name.startswith(".") or entry.name.endswith("~"):
+        return False
+    return (entry.is_dir() and not entry.suffix) or (entry.is_file() and entry.suffix in ("", *_YAML))
+
+
+def _files(path: Path, is_wanted: Callable[[Path], bool], depth: int = 0) -> Iterator[Path]:
+    """Yield `path`, or if it is a directory, the wanted files in it and in its wanted directories."""
     if not path.is_dir():
         yield path
         return
-    for entry in _entries(path, depth):
-        is_hidden = entry.name.startswith(".") or entry.name.endswith("~")
-        if not is_hidden and (
-            (entry.is_dir() and not entry.suffix) or (entry.is_file() and entry.suffix in ("", *_YAML))
-        ):
-            yield from _variable_files(entry, depth + 1)
-
-
-def _entries(directory: Path, depth: int) -> list[Path]:
     if depth > _DEPTH_MAX:
-        raise UsageError(f"{directory} is nested too deeply", hint="look for a symbolic link that forms a loop")
+        raise UsageError(f"{path} is nested too deeply", hint="look for a symbolic link that forms a loop")
     try:
-        return sorted(directory.iterdir())
+        entries = sorted(path.iterdir())
     except OSError as error:
-        raise UsageError(f"cannot read {directory}: {error.strerror}") from None
+        raise UsageError(f"cannot read {path}: {error.strerror}") from None
+    for entry in filter(is_wanted, entries):
+        yield from _files(entry, is_wanted, depth + 1)
 
 
 def _plain(path: Path, data: bytes) -> bytes:
@@ -140,3 +141,69 @@ def _structure(path: Path, data: bytes, *, repeats: bool = False) -> Any:
             json.loads(data)
             return parse(data.replace(b"\t", b" "))
         return parse(re.sub(rb"(?m)(?<=[:,])[ \t]+|[ \t]+(?=#|\r?$)", b" ", data))
+
+
+# --- the INI format -----------------------------------------------------------------------------------
+
+
+def _parse_ini(text: str, *, name: str, known: frozenset[str] = frozenset()) -> list[dict[str, Any]]:
+    """Return one document for each line, structured like a YAML inventory. Raises UsageError.
+
+    `name` is the file name for errors. `known`: the groups that earlier files have defined."""
+    documents: list[dict[str, Any]] = []
+    group, kind = "ungrouped", "hosts"
+    defined = {"all", "ungrouped", *known}
+    used: dict[str, int] = {}
+    for number, line in enumerate(map(str.strip, text.splitlines()), start=1):
+        if not line or line[0] in "#;":
+            continue
+        body: dict[str, Any] = {}
+        try:
+            if section := _INI_SECTION.fullmatch(line):
+                group, kind = section[1], section[2] or "hosts"
+                if kind not in ("hosts", "vars", "children"):
+                    raise ValueError(f"there is no section of the kind :{kind}")
+                if kind == "vars":
+                    used.setdefault(group, number)
+                else:
+                    defined.add(group)
+            else:
+                body[kind] = _entry(kind, line)
+                used |= {child: number for child in body.get("children", ()) if child not in used}
+        except ValueError as error:
+            raise UsageError(f"{name}: line {number}: {error}", hint=_INI_HINT) from None
+        documents.append({group: body})
+    for group, number in used.items():
+        if group not in defined:
+            hint = f"correct the name, or add a section [{group}]"
+            raise UsageError(f"{name}: line {number}: there is no group {group}", hint=hint)
+    return documents
+
+
+def _entry(kind: str, line: str) -> dict[str, Any]:
+    """Read a line of a section. Raises ValueError, without the line's text: that may hold a password."""
+    if line.startswith("[") and re.fullmatch(r"\[[^]]*\]?", line):
+        raise ValueError("this is no valid section: it must have both brackets, and no spaces")
+    if kind == "vars":
+        return dict([_assignment(line)])
+    if kind == "children":
+        if (child := _INI_CHILD.fullmatch(line)) is None:
+            raise ValueError("expected the name of a group")
+        return {child[1]: None}
+    host, *words = shlex.split(line, comments=True)
+    if "=" in host:
+        raise ValueError("expected a host. A variable belongs on its host's line, or in a section [GROUP:vars]")
+    comment = next((at for at, word in enumerate(words) if word.startswith(";")), None)
+    return {host: dict(map(_assignment, words[:comment]))}
+
+
+def _assignment(text: str) -> tuple[str, Any]:
+    """Read `name=value`. As in Ansible, a value is a Python literal if it can be one, and otherwise text."""
+    name, equals, value = map(str.strip, text.partition("="))
+    if not equals or not name:
+        raise ValueError("expected name=value. On a host's line, put values with spaces in quotes")
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            return name, ast.literal_eval(value)
+    except (ValueError, SyntaxError, TypeError, MemoryError, RecursionError):
+        return name, value

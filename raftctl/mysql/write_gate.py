@@ -23,16 +23,16 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Argument, Connection, connect
+from raftctl.mysql.connection.client import Argument, Connection, connect, temporarily
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, ReadOnly
 from raftctl.mysql.connection.session_settings import WAIT_SECONDS
 from raftctl.mysql.connection.sessions import WATCHER, kill
+from raftctl.waiting import retry
 
 _QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
 _STATE: Final = "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID = %s"
@@ -96,7 +96,8 @@ class WriteGate:
         """Let `conn` alone write in the `with` block, and only to mysql.plugin. Raises LockWaitTimeout as `execute`."""
         self._await_no_other(_BACKUP, "a backup")
         self.spare.execute("LOCK TABLES mysql.plugin READ")
-        with _ended_if_idle(self.conn), ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
+        ended_if_idle = temporarily(self.conn, "SET SESSION wait_timeout = %s", (IDLE_SECONDS,), (WAIT_SECONDS,))
+        with ended_if_idle, ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
             locking = threads.submit(self.conn.execute, "LOCK TABLES mysql.plugin WRITE")
             try:
                 self._await(self.conn, _FOR_TABLE_LOCK, locking)
@@ -177,32 +178,22 @@ class WriteGate:
 
 
 @contextlib.contextmanager
-def _ended_if_idle(conn: Connection) -> Iterator[None]:
-    conn.execute("SET SESSION wait_timeout = %s", (IDLE_SECONDS,))
-    try:
-        yield
-    finally:
-        if conn.is_open:
-            conn.execute("SET SESSION wait_timeout = %s", (WAIT_SECONDS,))
-
-
-@contextlib.contextmanager
 def plugin_gate(conn: Connection, gate: WriteGate | None = None) -> Iterator[None]:
     """Like `WriteGate.for_plugins`, but try for some seconds. Uses `gate` if its sessions are still there."""
-    deadline = time.monotonic() + _RETRY_SECONDS
+
+    def enter() -> None:
+        nonlocal gate
+        if gate is None or gate.has_hung_up():
+            gate = stack.enter_context(write_gate(conn))
+        try:
+            stack.enter_context(gate.for_plugins())
+        except MySQLError:
+            if gate.spare.is_open:  # the gate's sessions outlive this attempt
+                gate.spare.execute("UNLOCK TABLES")
+            raise
+
     with contextlib.ExitStack() as stack:
-        while True:
-            if gate is None or gate.has_hung_up():
-                gate = stack.enter_context(write_gate(conn))
-            try:
-                stack.enter_context(gate.for_plugins())
-                break
-            except MySQLError as error:
-                if gate.spare.is_open:  # the gate's sessions outlive this attempt
-                    gate.spare.execute("UNLOCK TABLES")
-                if not isinstance(error, LockWaitTimeout) or time.monotonic() >= deadline:
-                    raise
-            time.sleep(_PAUSE_SECONDS)
+        retry(enter, LockWaitTimeout, timeout=_RETRY_SECONDS, every=_PAUSE_SECONDS)
         yield
 
 

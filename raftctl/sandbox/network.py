@@ -23,9 +23,10 @@ from raftctl.errors import HostError, UsageError
 
 LOOPBACK = "127.0.0.1"
 NOBODY = "02:00:00:00:00:00"  # a locally administered hardware address that no interface uses
+HEAL_ARGUMENTS = ("neigh", "flush", "dev", "eth0", "nud", "permanent")  # of `ip`; they undo `drop_arguments`
 _OUTSIDE_HOST_NUMBER = 254  # this machine's address in the members' network
 _FIRST_HOST_NUMBER = 11
-_DEADLINE_S = 20.0
+_DEADLINE_SECONDS = 20.0
 # Below the range of ephemeral ports (32768 and up by default). Otherwise a client's outgoing connection could take a
 # member's port while that member is down.
 _PORTS = range(20000, 32000)
@@ -76,6 +77,11 @@ def cuts(members: Sequence[str], sides: Sequence[Sequence[str]], *, one_way: boo
     if not dropped:
         raise UsageError("a network partition cannot have all members on the same side", hint="name fewer members")
     return dropped
+
+
+def drop_arguments(receiver: str) -> tuple[str, ...]:
+    """Return the arguments of `ip` with which a host loses its packets to the address `receiver`."""
+    return "neigh", "replace", receiver, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent"
 
 
 class NamespaceNetwork:
@@ -148,13 +154,12 @@ class NamespaceNetwork:
     def drop(self, directions: Iterable[tuple[str, str]]) -> None:
         """Drop all packets for each (sender, receiver) pair. Earlier pairs stay blocked."""
         for sender, receiver in sorted(directions):
-            entry = (self.address(receiver), "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
-            _ip("-n", self.namespace(sender), "neigh", "replace", *entry)
+            _ip("-n", self.namespace(sender), *drop_arguments(self.address(receiver)))
 
     def heal(self) -> None:
         """Stop dropping packets. TCP connections continue with their next retransmission."""
         for member in self._members:
-            _ip("-n", self.namespace(member), "neigh", "flush", "dev", "eth0", "nud", "permanent")
+            _ip("-n", self.namespace(member), *HEAL_ARGUMENTS)
 
 
 def free_subnet(seed: int) -> str:
@@ -193,11 +198,11 @@ def _exists(space: str) -> bool:
 def _ip(*arguments: str) -> str:
     command = ["ip", *arguments]
     try:
-        result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_S, check=False)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_SECONDS, check=False)
     except FileNotFoundError:
         raise HostError("the program `ip` is missing", hint="install iproute2") from None
     except subprocess.TimeoutExpired:
-        raise HostError(f"`{' '.join(command)}` took more than {_DEADLINE_S:.0f} s") from None
+        raise HostError(f"`{' '.join(command)}` took more than {_DEADLINE_SECONDS:.0f} s") from None
     if result.returncode != 0:
         raise HostError(
             f"`{' '.join(command)}` failed",

@@ -1,29 +1,29 @@
-"""Check whether hosts can form the cluster. Pure: host facts in, findings out.
-
-The checks of the hosts are here. `server_checks.py` judges their MySQL servers by the table of requirements."""
+"""Check whether hosts and their MySQL servers can form the cluster. Pure: host facts in, findings out."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
+from raftctl.bootstrap.checks.finding import Finding, Severity, failure, passed, warning
 from raftctl.bootstrap.checks.hook_programs import check_hooks
 from raftctl.bootstrap.checks.host_facts import ClockOffset, FreeSpace, HostFacts, as_found
-from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
-from raftctl.bootstrap.checks.server_checks import check_server, server_of
 from raftctl.bootstrap.checks.service import check_service
 from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import ClusterState, Engine, MemberRole
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.relations import even_number
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.observe.server_facts import ServerFacts
-from raftctl.mysql.requirements.row import Others
+from raftctl.mysql.profile import profile_for
+from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
+from raftctl.mysql.requirements.replication import own_filters
+from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
+from raftctl.mysql.requirements.table import CAN_WAIT, violations
 from raftctl.status.issues import CERTIFICATE_WARNING_DAYS
 
 CLOCKS_APART_SECONDS: Final = 1.0
@@ -33,6 +33,16 @@ FREE_BYTES_ADVISED: Final = 1 << 30
 FREE_SHARE_ADVISED: Final = 0.05
 _CLOCK_FIX: Final = "synchronise the clock with chrony or systemd-timesyncd"
 _DISK_FIX: Final = "free some space there, or use a larger disk"
+
+# Bootstrap itself cannot work on a server that violates one of these rows. The others must not keep it from repairing
+# or upgrading a cluster that already runs.
+STOP_BOOTSTRAP: Final = frozenset(
+    {
+        *("supported-version", "group-member", "plugin-libraries", "plugins-enabled", "innodb-writable"),
+        *("grant-tables", "networking", "port", "tls", "certificate", "dba-privileges"),
+        *("gtids-in-use", "other-channels", "unique-uuid"),
+    }
+)
 
 
 def check_cluster(
@@ -65,33 +75,6 @@ def check_cluster(
     return findings
 
 
-def _servers(
-    cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, repairs: bool, members: Others | None
-) -> Iterator[Finding]:
-    """Judge each mysqld by the table of requirements."""
-    servers = [
-        server_of(host, found.mysql, cluster.engine, is_set_up=found.config is not None, options=_options(found))
-        for host in cluster.hosts
-        if (found := facts[host.name]).mysql is not None
-    ]
-    outside = members or Others()
-    are_all = outside.are_all and len(servers) == sum(host.has_mysql for host in cluster.hosts)
-    for server in servers:
-        others = Others([*outside.servers, *(other for other in servers if other is not server)], are_all)
-        is_planned = is_to_be_configured(facts[server.name], repairs=repairs)
-        is_lenient = repairs and server.is_set_up and members is None
-        yield from check_server(server, others, is_planned=is_planned, is_lenient=is_lenient)
-
-
-def _options(found: HostFacts) -> dict[str, str]:
-    """Return what mysqld's option files say now."""
-    if found.startup is None or found.mysql is None:
-        return {}
-    with contextlib.suppress(MySQLError):  # a version that raftctl does not support
-        return {one.name: one.value for one in found.startup.options(ServerVersion.parse(found.mysql.version))}
-    return {}
-
-
 def _existing_group(
     cluster: ClusterInventory, facts: Mapping[str, HostFacts], servers: Mapping[str, ServerFacts]
 ) -> Iterator[Finding]:
@@ -112,7 +95,7 @@ def _existing_group(
         yield warning(cluster.name, "group", what, fix)
 
 
-def is_to_be_configured(found: HostFacts, *, repairs: bool = False) -> bool:
+def _is_to_be_configured(found: HostFacts, *, repairs: bool) -> bool:
     """Whether bootstrap's plan corrects mysqld's settings, so that a wrong one is no failure."""
     return found.startup is not None and (repairs or found.config is None)
 
@@ -142,7 +125,7 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
         yield failure(
             host.name, "settings", f"cannot read mysqld's option files: {found.startup_error}", "run it as root"
         )
-    if is_to_be_configured(found, repairs=repairs):
+    if _is_to_be_configured(found, repairs=repairs):
         yield from _address(host, found, found.mysql)
 
 
@@ -207,13 +190,14 @@ def _address(host: InventoryHost, found: HostFacts, mysql: ServerFacts) -> Itera
         yield failure(host.name, "network", what, "set bind_address = ADDRESS in the option file of mysqld")
 
 
-# Check the clock offsets, the free disk space and the kernels, as measured on the hosts. raftctl's decisions do not
-# depend on wall-clock time. But wrong clocks make history, logs and replication lag misleading. A host also rejects new
-# certificates if it is over a day behind the operator's machine.
+# --- clocks, disks and kernels ------------------------------------------------------------------------
 
 
 def check_hosts(facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
-    """Check the clock and the disks of each host that could be measured."""
+    """Check the clock and the disks of each host that could be measured.
+
+    raftctl's decisions do not depend on wall-clock time. But wrong clocks make history, logs and replication lag
+    misleading. A host also rejects new certificates if it is over a day behind the operator's machine."""
     clocks = {name: found.measures.clock for name, found in facts.items() if found.measures is not None}
     largest = max(((_data_bytes(found), name) for name, found in facts.items()), default=(0, ""))
     for name, found in facts.items():
@@ -288,3 +272,127 @@ def size(count: int) -> str:
             return f"{value:.0f} {unit}" if value >= 10 or unit == "bytes" else f"{value:.1f} {unit}"
         value /= 1024
     return f"{value:.1f} TiB"
+
+
+# --- mysqld, by the table of requirements -------------------------------------------------------------
+
+
+def _servers(
+    cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, repairs: bool, members: Others | None
+) -> Iterator[Finding]:
+    """Judge each mysqld by the table of requirements."""
+    servers = [
+        server_of(host, found.mysql, cluster.engine, is_set_up=found.config is not None, options=_options(found))
+        for host in cluster.hosts
+        if (found := facts[host.name]).mysql is not None
+    ]
+    outside = members or Others()
+    are_all = outside.are_all and len(servers) == sum(host.has_mysql for host in cluster.hosts)
+    for server in servers:
+        others = Others([*outside.servers, *(other for other in servers if other is not server)], are_all)
+        is_planned = _is_to_be_configured(facts[server.name], repairs=repairs)
+        is_lenient = repairs and server.is_set_up and members is None
+        yield from check_server(server, others, is_planned=is_planned, is_lenient=is_lenient)
+
+
+def _options(found: HostFacts) -> dict[str, str]:
+    """Return what mysqld's option files say now."""
+    if found.startup is None or found.mysql is None:
+        return {}
+    with contextlib.suppress(MySQLError):  # a version that raftctl does not support
+        return {one.name: one.value for one in found.startup.options(ServerVersion.parse(found.mysql.version))}
+    return {}
+
+
+def server_of(
+    host: InventoryHost,
+    facts: ServerFacts,
+    engine: Engine,
+    *,
+    is_set_up: bool,
+    options: Mapping[str, str] | None = None,
+) -> Server:
+    return Server(
+        name=host.name,
+        facts=facts,
+        profile=profile_for(engine),
+        address=host.address,
+        port=host.mysql_port,
+        role=host.role,
+        is_set_up=is_set_up,
+        options=options or {},
+    )
+
+
+def check_server(server: Server, others: Others, *, is_planned: bool, is_lenient: bool = False) -> list[Finding]:
+    """Return a finding for each violated row, and one for each group of rows that passed.
+
+    `is_planned`: bootstrap's plan repairs this server, and reports the repairs itself.
+    `is_lenient`: only the rows in STOP_BOOTSTRAP fail."""
+    violated = violations(server, others)
+    findings = []
+    for violation in violated:
+        row = violation.requirement
+        if row.consequence is Consequence.REPAIR and (is_planned or violation.needs_only_restart):
+            continue  # the plan of bootstrap reports these, also in `doctor`
+        may_fail = row.name in STOP_BOOTSTRAP or row.consequence is Consequence.REPAIR or not is_lenient
+        severity = _severity(violation, server) if may_fail else Severity.WARN
+        findings.append(Finding(server.name, row.check, severity, violation.text, violation.fix, row.name))
+    if server.version is None:
+        return findings
+    troubled = {violation.requirement.check for violation in violated} | ({"settings"} if is_planned else set())
+    return [*(one for one in _passes(server) if one.check not in troubled), *findings]
+
+
+def _severity(violation: Violation, server: Server) -> Severity:
+    row = violation.requirement
+    if row.consequence is Consequence.NOT_PROMOTABLE and server.role is not MemberRole.DATA:
+        return Severity.WARN  # it is never promoted anyway
+    return Severity.WARN if row.consequence is Consequence.WARN or row.when in CAN_WAIT else Severity.FAIL
+
+
+def _passes(server: Server) -> Iterator[Finding]:
+    name, facts = server.name, server.facts
+    yield passed(name, "version", f"MySQL {facts.version}")
+    yield passed(name, "settings", f"correct ({_values(server, ('gtid_mode', 'binlog_format', 'sync_binlog'))} ...)")
+    login = "raftctl's own account works" if facts.own_account else "the DBA's account can create raftctl's accounts"
+    yield passed(name, "privileges", login)
+    if facts.tables is not None:
+        total = facts.tables.total
+        yield passed(name, "data", f"{total} tables, all in InnoDB" if total else "no tables yet")
+    yield passed(name, "identity", f"unique: {_values(server, ('server_uuid', 'server_id'))}")
+
+
+def _values(server: Server, names: Iterable[str]) -> str:
+    return ", ".join(f"{name} {server.value(name, '?')}" for name in names)
+
+
+def check_upgrade(cluster: ClusterInventory, facts: Mapping[str, HostFacts], state: ClusterState) -> list[Finding]:
+    """Name the replicas that become unfit by an upgrade from a release that ignored filters.
+
+    Fail if writes would then wait."""
+    if state.engine is not Engine.SEMI_SYNC:
+        return []
+    servers = [
+        server_of(cluster.host(name), mysql, state.engine, is_set_up=True)
+        for name in state.data_members
+        if name in facts and (mysql := facts[name].mysql)
+    ]
+    replicas = [server for server in servers if server.name != state.primary]
+    unfit = [f"{one.name} ({', '.join(found)})" for one in replicas if (found := _filters(one, Others(servers)))]
+    if not unfit:
+        return []
+    stops = state.settings.durability_policy == "strict" and len(replicas) - len(unfit) < state.required_acks
+    what = f"after the upgrade, these replicas neither acknowledge nor are promoted: {', '.join(unfit)}"
+    fix = "remove these settings first, and rebuild each replica that lacks rows: see docs/by-hand.md"
+    if stops:
+        return [failure(cluster.name, "upgrade", f"{what}. So all writes would stop", fix)]
+    return [warning(cluster.name, "upgrade", what, fix)]
+
+
+def _filters(server: Server, others: Others) -> list[str]:
+    """`replica_skip_errors` counts even if all members have it: bootstrap removes it from one after the other."""
+    skipped = server.value("replica_skip_errors")
+    return sorted(own_filters(server, others)) + (
+        [f"replica_skip_errors = {skipped}"] if skipped not in ("", "OFF") else []
+    )

@@ -5,7 +5,6 @@ A mistake here would hide a real write. So there is a list of what is harmless, 
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable
 from functools import cache, partial
 from typing import Final, NamedTuple
@@ -14,6 +13,7 @@ from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.mysql.binlog.search import LoggedEvent, LoggedTransaction, Position, newest_first
 from raftctl.mysql.binlog.statements import Name, Statement
 from raftctl.mysql.connection.client import Connection
+from raftctl.waiting import Deadline
 
 EMPTY: Final = "empty transaction"
 _WRITES_MAX: Final = 100  # after this many real writes, the rest is not worth reading
@@ -45,7 +45,7 @@ def prove(conn: Connection, suspects: GTIDSet, *, timeout: float, after: Positio
     proven: list[Interval] = []
     kinds, writes = set(), 0
     for transaction in newest_first(conn, suspects, timeout=timeout, after=after):
-        if kind := harmless_kind(transaction, engine_of):
+        if kind := kind_without_row_changes(transaction, engine_of):
             proven.append(transaction.gtid)
             kinds.add(kind)
         elif (writes := writes + 1) >= _WRITES_MAX:
@@ -58,7 +58,7 @@ def _engine_of(conn: Connection, table: Name) -> str:
     return engine.decode() if isinstance(engine, bytes) else engine
 
 
-def harmless_kind(transaction: LoggedTransaction, engine_of: EngineOf) -> str | None:
+def kind_without_row_changes(transaction: LoggedTransaction, engine_of: EngineOf) -> str | None:
     """Say in a word or two what a harmless transaction did. Return None if it may have changed durable data."""
     events = [event for event in transaction.events if event.kind != "Transaction_payload"]  # its content follows it
     if not transaction.is_whole or not events:
@@ -71,10 +71,10 @@ def harmless_kind(transaction: LoggedTransaction, engine_of: EngineOf) -> str | 
         return EMPTY
     if len(events) > 1 or events[0].kind != "Query":
         return None
-    return _harmless_statement(Statement(events[0].info), engine_of)
+    return _kind_of_statement(Statement(events[0].info), engine_of)
 
 
-def _harmless_statement(statement: Statement, engine_of: EngineOf) -> str | None:
+def _kind_of_statement(statement: Statement, engine_of: EngineOf) -> str | None:
     for words in _ALWAYS:
         if statement.take(*words):
             return " ".join(words)
@@ -104,10 +104,10 @@ def commit_empty(conn: Connection, gtids: GTIDSet, *, seconds: float, commit_tim
 
     MySQL skips a GTID that it has. On a primary, each commit waits for acknowledgements like any other.
     Close `conn` afterwards, also after an error: it may own a GTID."""
-    until = time.monotonic() + seconds
+    deadline = Deadline(seconds)
     for uuid, tag, first, last in gtids.intervals():
         for number in range(first, last + 1):
-            if time.monotonic() >= until:
+            if deadline.has_passed:
                 return False
             conn.execute("SET SESSION gtid_next = %s", (str(GTIDSet([Interval(uuid, tag, number, number)])),))
             conn.execute("BEGIN")

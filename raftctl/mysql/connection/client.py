@@ -10,7 +10,7 @@ import re
 import select
 import socket
 import ssl
-import struct
+import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -20,7 +20,6 @@ from typing import Any, Final
 from raftctl.cluster.names import join_address
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.connection import session_settings
-from raftctl.mysql.connection.driver import pymysql
 from raftctl.mysql.connection.errors import (
     KIND_BY_CODE,
     UNKNOWN_SYSTEM_VARIABLE,
@@ -35,7 +34,20 @@ from raftctl.mysql.connection.errors import (
     UnknownServer,
 )
 from raftctl.secret import Secret
-from raftctl.socket_owner import ForeignSocket, require_mysqld
+from raftctl.socket_owner import ForeignSocket, peer_credentials, require_mysqld
+from raftctl.waiting import Deadline, wait_until
+
+# Import PyMySQL without `cryptography`, which would cost every process 10 MB of memory. PyMySQL needs it only to send
+# passwords over plain TCP, and `connect` uses unix sockets and TLS. Other modules can import it as usual.
+_HEAVY = "cryptography"
+if _HEAVY in sys.modules:
+    import pymysql
+else:
+    sys.modules[_HEAVY] = None  # type: ignore[assignment]  # makes the import fail; PyMySQL handles that
+    try:
+        import pymysql
+    finally:
+        del sys.modules[_HEAVY]
 
 Row = dict[str, Any]
 Password = Secret | Callable[[], Secret]
@@ -43,8 +55,6 @@ Argument = str | int | float | Secret | None
 
 _POLL_SECONDS = 0.002
 _SERVER_LOST = 2013  # CR_SERVER_LOST
-_CREDENTIALS = struct.Struct("3i")  # ucred: process, user, group
-
 _PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
 
 
@@ -80,7 +90,7 @@ class Endpoint:
 class _Session(pymysql.connections.Connection):
     """A PyMySQL connection with a deadline per call, not only a timeout per read."""
 
-    deadline = float("inf")
+    deadline = Deadline(float("inf"))
     check_listener: Callable[[socket.socket], None] | None = None
 
     def _get_server_information(self) -> None:
@@ -90,7 +100,7 @@ class _Session(pymysql.connections.Connection):
         super()._get_server_information()  # type: ignore[misc]
 
     def allow(self, timeout: float) -> None:
-        self.deadline = time.monotonic() + timeout
+        self.deadline = Deadline(timeout)
         self._read_timeout = self._write_timeout = timeout
 
     def set_up(self) -> None:
@@ -102,7 +112,7 @@ class _Session(pymysql.connections.Connection):
             self.query(session_settings.BASIC)
 
     def _read_packet(self, *args: Any) -> Any:
-        if time.monotonic() > self.deadline:
+        if self.deadline.has_passed:
             raise pymysql.err.OperationalError(_SERVER_LOST, "timed out") from TimeoutError()
         return super()._read_packet(*args)  # type: ignore[no-untyped-call]
 
@@ -148,11 +158,8 @@ class Connection:
 
     def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
         """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""
-        deadline = time.monotonic() + timeout
-        while not condition():
-            if time.monotonic() >= deadline:
-                raise NotVerified(f"{self.endpoint}: waited {timeout:g} s for {what}")
-            time.sleep(_POLL_SECONDS)
+        if not wait_until(condition, timeout=timeout, every=_POLL_SECONDS):
+            raise NotVerified(f"{self.endpoint}: waited {timeout:g} s for {what}")
 
     @property
     def is_open(self) -> bool:
@@ -185,9 +192,7 @@ class Connection:
             return 0, 0, 0
         if self._session._sock.family != socket.AF_UNIX:
             return self.listener
-        found = self._session._sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        pid, user, group = _CREDENTIALS.unpack(found)
-        return pid, user, group
+        return peer_credentials(self._session._sock)
 
     def server_certificates(self) -> tuple[bytes, ...]:
         """Return the server's certificate and then its issuers, in DER. Needs TLS."""
@@ -221,6 +226,19 @@ class Connection:
         except BaseException:
             self.close()  # interrupted before the whole answer was read
             raise
+
+
+@contextlib.contextmanager
+def temporarily(
+    conn: Connection, sql: str, during: Sequence[Argument], after: Sequence[Argument], *, timeout: float | None = None
+) -> Iterator[None]:
+    """Run a SET with the arguments `during`. After the `with` block, run it with `after`, if the session is open."""
+    conn.execute(sql, during, timeout=timeout)
+    try:
+        yield
+    finally:
+        if conn.is_open:
+            conn.execute(sql, after, timeout=timeout)
 
 
 def connect(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: float = 5.0) -> Connection:
@@ -262,8 +280,7 @@ def _listener(endpoint: Endpoint) -> tuple[int, int, int] | None:
         raw.setblocking(False)
         raw.connect(endpoint.unix_socket)
         require_mysqld(raw, endpoint.unix_socket, endpoint.unit)
-        pid, user, group = _CREDENTIALS.unpack(raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
-        return pid, user, group
+        return peer_credentials(raw)
     return None
 
 
@@ -300,7 +317,7 @@ def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> C
                 # mysqld still serves clients over TCP. So it must count as silent and be fenced, not count as dead.
                 raise ConnectTimeout(f"{endpoint}: mysqld runs, but this socket file was deleted or replaced") from None
             # The queue of a busy server's unix socket can be full for a moment. Linux then refuses at once, so retry.
-            if not isinstance(cause, BlockingIOError) or time.monotonic() >= session.deadline:
+            if not isinstance(cause, BlockingIOError) or session.deadline.has_passed:
                 raise _translate_connect(error, str(endpoint)) from None
         time.sleep(_POLL_SECONDS)
 
@@ -366,12 +383,10 @@ def _code_and_text(error: pymysql.MySQLError) -> tuple[int, str]:
     return code, str(rest[0]) if rest and rest[0] else "the connection is closed"
 
 
-# Remove passwords from the server's error messages. A message may quote a part of the statement: escaped, cut anywhere,
-# and with `?` for characters that it cannot show.
-
-
 def masked(text: str, secrets: Iterable[Secret]) -> str:
-    """Return `text` with `***` for each secret, and for each piece of one."""
+    """Return `text` with `***` for each secret, and for each piece of one.
+
+    The server may quote a part of the statement: escaped, cut anywhere, and with `?` for what it cannot show."""
     hidden = {place for secret in secrets if secret for span in _spans(text, secret) for place in range(*span)}
     runs = groupby(enumerate(text), key=lambda found: found[0] in hidden)
     return "".join("***" if is_hidden else "".join(char for _, char in run) for is_hidden, run in runs)

@@ -9,19 +9,27 @@ from __future__ import annotations
 
 import contextlib
 import enum
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.connection.errors import ConnectionLost, NotVerified
+from raftctl.mysql.accounts import changing_accounts
+from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, NotVerified
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
 from raftctl.mysql.fencing import end_client_sessions
+from raftctl.mysql.option_files import read_options
 from raftctl.mysql.replication.replica import Source, end_replication
+from raftctl.secret import Secret
 
 _RESTART_FAILED = 3707  # ER_RESTART_SERVER_FAILED: cloned, but nothing restarts mysqld
 _XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account without XA_RECOVER_ADMIN
 _STATEMENT_SECONDS = 5.0
 DROP_DATA = "DROP DATA"  # the first stage
+
+_DEBIAN_FILE: Final = Path("/etc/mysql/debian.cnf")
+DEBIAN_USER: Final = "debian-sys-maint"
 
 
 class AfterClone(enum.Enum):
@@ -173,3 +181,25 @@ def is_cloning(conn: Connection) -> bool:
     A CLONE continues after the session that started it has ended. The plugin must be loaded."""
     progress = clone_progress(conn)
     return progress is not None and progress.state == "In Progress"
+
+
+def restore_debian_password(conn: Connection) -> None:
+    """Give DEBIAN_USER this host's password again, if a CLONE has brought the donor's. Raises MySQLError.
+
+    Debian's and Ubuntu's packages rotate logs and upgrade MySQL with that account. Each host has another password."""
+    try:
+        data = _DEBIAN_FILE.read_bytes()
+    except OSError:
+        return
+    options = read_options("", {"client"}, read={"": data}.get, list_directory=lambda _: ())
+    login = {option.name: option.value for option in options}
+    if login.get("user") != DEBIAN_USER or not login.get("password") or not last_clone(conn):
+        return
+    if not conn.scalar("SELECT COUNT(*) FROM mysql.user WHERE user = %s AND host = 'localhost'", (DEBIAN_USER,)):
+        return
+    password = Secret(login["password"])
+    try:
+        connect(replace(conn.endpoint, user=DEBIAN_USER, password=password, program="")).close()
+    except AccessDenied:
+        with changing_accounts(conn) as change:
+            change.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (DEBIAN_USER, password))

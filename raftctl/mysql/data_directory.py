@@ -1,0 +1,81 @@
+"""Repair the data directory of a stopped mysqld: unsafe persisted settings, and files that a CLONE has left."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from pathlib import Path
+from typing import Any, Final
+
+from raftctl import untrusted_files
+from raftctl.durable_file import write_durably
+from raftctl.mysql import erasing
+from raftctl.mysql.observe.files import ServerFiles
+
+PERSISTED_FILE: Final = "mysqld-auto.cnf"
+PERSISTED_BYTES_MAX: Final = 1 << 20
+# With these, mysqld could accept writes, replicate or discard its relay log before its controller can act (rule R8).
+UNSAFE_AT_START: Final = (
+    "read_only",
+    "super_read_only",
+    "skip_replica_start",
+    "skip_slave_start",
+    "relay_log_recovery",
+)
+
+_LISTS: Final = ("#clone/#replace_files", "#clone/#old_files")
+_LIST_BYTES_MAX: Final = 64 << 20
+_CLONED, _SAVED = ".#clone", ".#clone_save"
+
+
+def remove_unsafe_settings(files: ServerFiles) -> list[str]:
+    """Remove UNSAFE_AT_START from the file of a stopped mysqld, and return the names that it had.
+
+    The controller removes them from a running server within a second. This is for a mysqld that ended before that.
+    Manual: https://dev.mysql.com/doc/refman/8.4/en/persisted-system-variables.html
+    Only for a process with one thread. Raises OSError, and ValueError if the file is no JSON."""
+    path = Path(files.datadir, PERSISTED_FILE)
+    try:
+        content = json.loads(untrusted_files.read(path, owner=files.owner, limit=PERSISTED_BYTES_MAX))
+    except FileNotFoundError:
+        return []
+    except RecursionError:
+        raise ValueError(f"{path} is nested too deeply") from None
+    if removed := _remove(content, depth=2):
+        with untrusted_files.acting_as(files.owner):
+            write_durably(path, json.dumps(content, ensure_ascii=False).encode(), mode=0o600)
+    return sorted(removed)
+
+
+def _remove(section: Any, *, depth: int) -> list[str]:
+    """The variables are in sections. Before MySQL 8.0.29, one section is inside the other."""
+    if not isinstance(section, dict) or depth < 0:
+        return []
+    removed = [name for name in UNSAFE_AT_START if section.pop(name, None) is not None]
+    return removed + [name for inner in section.values() for name in _remove(inner, depth=depth - 1)]
+
+
+def remove_clone_leftovers(files: ServerFiles) -> list[str]:
+    """Delete the saved files from before the last CLONE. Returns their paths. mysqld must be down. Raises OSError.
+
+    A CLONE writes the donor's FILE as FILE.#clone. The next start renames FILE to FILE.#clone_save, puts the copy in
+    its place, and deletes the saved file after the recovery. MySQL does not sync its lists of these files, so a loss of
+    power can leave the saved ones behind. After another CLONE all three names exist, and each start ends with "Invalid
+    File State: 111" (`file_roll_forward` in storage/innobase/clone/clone0api.cc)."""
+    removed = []
+    for path in _listed(files):
+        with untrusted_files.acting_as(files.owner):  # that user wrote the list
+            if all(os.path.lexists(path + ending) for ending in ("", _CLONED, _SAVED)):
+                erasing.delete(Path(path + _SAVED), erasing.clear(erasing.NOTHING))  # a cleared CLONE has replaced it
+                removed.append(path + _SAVED)
+    return removed
+
+
+def _listed(files: ServerFiles) -> list[str]:
+    names: list[bytes] = []
+    for name in _LISTS:
+        with contextlib.suppress(FileNotFoundError):
+            listing = untrusted_files.read(Path(files.datadir, name), owner=files.owner, limit=_LIST_BYTES_MAX)
+            names += listing.split(b"\n")
+    return [str(Path(files.datadir, os.fsdecode(name))) for name in names if name]
