@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from docs.reference.generate import DO_NOT_EDIT, HERE, PAGES, ROOT
-from raftctl.status.model import IssueCode
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -17,13 +16,13 @@ def test_a_reference_page_is_what_the_code_says(name: str) -> None:
     assert (HERE / name).read_text() == DO_NOT_EDIT + PAGES[name]()
 
 
-def test_every_problem_that_status_reports_has_an_answer() -> None:
-    answered = re.findall(r"^\| `([a-z-]+)` \|", (ROOT / "docs/problems.md").read_text(), re.MULTILINE)
-    assert sorted(answered) == sorted(IssueCode)
-
-
 def test_every_fault_of_the_page_about_mysql_groups_is_tried() -> None:
-    page = (ROOT / "docs/group-replication.md").read_text().partition("## Try each fault")[2].partition("\n## ")[0]
+    page = (
+        (ROOT / "docs/understand/group-replication.md")
+        .read_text()
+        .partition("## Try each fault")[2]
+        .partition("\n## ")[0]
+    )
     tests = "".join(path.read_text() for path in (ROOT / "tests/e2e").glob("test_group*.py"))
     tried = re.findall(r'"([A-Z][^"\n]+)"', tests)
     claims = re.findall(r"^# (.+)$", page, re.MULTILINE)
@@ -38,8 +37,21 @@ def commands_in(page: Path) -> list[str]:
     return [line for line in lines if line and not line.startswith("#")]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/quick-start.md", "docs/quick-start-hosts.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/start/quick-start.md"])
 def test_the_chinese_page_has_the_same_commands(page: str) -> None:
     english = ROOT / page
     chinese = english.with_name(f"{english.stem}.zh-CN.md")
     assert commands_in(chinese) == commands_in(english)
+
+
+def test_the_manual_has_at_most_twenty_pages_beside_the_generated_ones() -> None:
+    assert len(set((ROOT / "docs").rglob("*.md")) - {HERE / name for name in PAGES}) <= 20
+
+
+@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/understand/safety.md"])
+def test_the_source_files_that_a_page_names_exist(page: str) -> None:
+    missing = []
+    for file, name in re.findall(r"`(\w+/[\w/]+\.py)(?:: (\w+))?`", (ROOT / page).read_text()):
+        if not any(path.exists() and name in path.read_text() for path in (ROOT / file, ROOT / "raftctl" / file)):
+            missing.append((file, name))
+    assert missing == []

@@ -1,4 +1,4 @@
-"""docs/proofs.md names tests that exist, and where they are."""
+"""docs/understand/testing.md names tests that exist, and where they are."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
-MATRIX = TESTS.parent / "docs" / "proofs.md"
+MATRIX = TESTS.parent / "docs" / "understand" / "testing.md"
 QUOTED = re.compile(r"`(?:([\w/]+\.py)(?:: )?)?(test_\w+\*?)?`")
 # What the page says about tests without a file. Others follow a test of the same file.
 DEFAULT = ("e2e/test_failures.py", "e2e/test_group_engine.py", "e2e/test_group_of_two.py")
