@@ -1,4 +1,6 @@
-"""What raftctl costs, and how long clients cannot write: `make bench`. docs/performance.md has the method."""
+"""What raftctl costs, and how long clients cannot write: `make bench`.
+
+docs/understand/performance.md has the method."""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--dead-seconds", type=_positive, help=f"without controllers, in `address`; default: {default.dead_seconds}")
     add("--json", type=Path, default=Path("build/bench.json"), help="the measured parts replace those in this file")
     add("--add", action="store_true", help="add the samples to those in --json instead")
-    add("--docs", action="store_true", help="also replace these parts in docs/performance.*")
+    add("--docs", action="store_true", help="default to the short run that the docs show, and rewrite their figures")
     add = parser.add_argument_group("the part throughput").add_argument
     add("--workload", **several, dest="workloads", choices=WORKLOADS)
     add("--clients", **several, type=_positive, help=f"default: {' '.join(map(str, default.clients))}")
@@ -74,7 +76,8 @@ def _option(text: str) -> tuple[str, str]:
 def _choices(options: argparse.Namespace) -> Choices:
     given = {field.name: getattr(options, field.name, None) for field in dataclasses.fields(Choices)}
     given["candidates"] = {" ".join(map("=".join, pairs)): dict(pairs) for pairs in options.candidate}
-    return Choices(**{name: value for name, value in given.items() if value is not None})
+    defaults = page.CHOICES if options.docs else Choices()
+    return dataclasses.replace(defaults, **{name: value for name, value in given.items() if value is not None})
 
 
 def _machine() -> str:
@@ -91,11 +94,16 @@ def method(part: str, choices: Choices) -> str:
     return f"`{' '.join(words)}{f' ARGS={shlex.quote(more)}' if more else ''}`"
 
 
-def _new_runs(chosen: Sequence[str], choices: Choices, earlier: Results) -> Results:
+def _docs_method(choices: Choices) -> str:
+    lengths = f"--faults {choices.faults} --seconds {choices.seconds} --idle-seconds {choices.idle_seconds}"
+    return f"`make bench ROUNDS={choices.rounds} ARGS='--docs {lengths}'`"
+
+
+def _new_runs(chosen: Sequence[str], choices: Choices, earlier: Results, *, for_docs: bool) -> Results:
     """Return a run for each part. It goes on with the samples in `earlier`."""
     here, runs = _machine(), {}
     for part in chosen:
-        run = runs[part] = Run(here, method(part, choices))
+        run = runs[part] = Run(here, _docs_method(choices) if for_docs else method(part, choices))
         if old := earlier.get(part):
             if old.machine != here:
                 raise SystemExit(f"the samples of {part} are from another machine: omit --add, or use --json")
@@ -120,8 +128,9 @@ def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
 def main(arguments: Sequence[str] | None = None) -> None:
     parser = _parser()
     options = parser.parse_args(arguments)
-    choices, systems, failed = _choices(options), set(options.system or names.ALL), set()
-    chosen = [part for part in options.part or parts.PARTS if systems & set(parts.PARTS[part].systems)]
+    all_parts, all_systems = (page.PUBLISHED, page.SYSTEMS) if options.docs else (parts.PARTS, names.ALL)
+    choices, systems, failed = _choices(options), set(options.system or all_systems), set()
+    chosen = [part for part in options.part or all_parts if systems & set(parts.PARTS[part].systems)]
     if not chosen:
         parser.error("none of these systems is in these parts")
     try:
@@ -129,7 +138,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     except msgspec.DecodeError as error:
         parser.error(f"cannot read {options.json} ({error}): delete it, or use --json")
     if choices.rounds:
-        runs = _new_runs(chosen, choices, stored if options.add else {})
+        runs = _new_runs(chosen, choices, stored if options.add else {}, for_docs=options.docs)
         _require_machine(chosen, for_docs=options.docs)
         for part, system, samples in parts.measure(runs, systems, choices, failed):
             for key, values in samples.items():
@@ -141,10 +150,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
         runs = {part: stored[part] for part in chosen if part in stored}
     runs = {part: run for part, run in runs.items() if run.samples}
     print(page.report(runs))
-    if options.docs:
-        page.publish({part: run for part, run in runs.items() if part not in failed})
     if failed:
-        raise SystemExit(f"not measured completely, and left out of the docs: {', '.join(sorted(failed))}")
+        raise SystemExit(f"not measured completely: repeat the command with PART='{' '.join(sorted(failed))}'")
+    if options.docs:
+        page.publish(stored)
 
 
 if __name__ == "__main__":

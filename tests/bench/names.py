@@ -1,4 +1,4 @@
-"""The names of the systems, in options and results. docs/performance.md says what each is."""
+"""The names of the systems, in options and results. clusters.py says what each is."""
 
 from typing import Final
 

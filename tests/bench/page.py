@@ -1,37 +1,69 @@
-"""docs/performance.md and its plots, generated from docs/performance.json.
+"""The figures in the manual and the READMEs, generated from the samples of one run.
 
-The page has a pair of comments for each block: `<!-- NAME -->` and `<!-- end -->`."""
+A page has a pair of comments for each table: `<!-- NAME -->` and `<!-- end -->`."""
 
 from __future__ import annotations
 
 import re
+import statistics
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.bench import names, plots, tables
-from tests.bench.results import Results, Run, load, save
+from tests.bench.choices import Choices
+from tests.bench.results import Results, Run, save
 
-DOCS: Final = Path(__file__).resolve().parents[2] / "docs"
-PAGE: Final = "performance.md"
-SAMPLES: Final = "performance.json"
+ROOT: Final = Path(__file__).resolve().parents[2]
+_FOLDER: Final = "docs/understand"
+PAGE: Final = f"{_FOLDER}/performance.md"
+SAMPLES: Final = f"{_FOLDER}/performance.json"
+PAGES: Final = (PAGE, "README.md", "README.zh-CN.md")
+
+# What `--docs` measures. It is small, so that all figures can be renewed together.
+COMPARED: Final = (names.RAFTCTL, names.GROUP_TUNED, names.GROUP)
+PUBLISHED: Final = {
+    "throughput": (names.RAFTCTL, names.FROM_DISK, names.PLAIN),
+    "idle": (names.RAFTCTL,),
+    "commands": (names.RAFTCTL,),
+    "switchover": COMPARED,
+    "killed": COMPARED,
+    "host-lost": COMPARED,
+    "address": (names.WITH_VIP,),
+}
+SYSTEMS: Final = frozenset(system for systems in PUBLISHED.values() for system in systems)
+CHOICES: Final = Choices(
+    rounds=2, faults=3, idle_seconds=10, dead_seconds=15, seconds=4, workloads=("oltp_write_only",), disks=("local",)
+)
+
 _BLOCK: Final = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.DOTALL)
-_FAULTS: Final = {
+_OUTAGES: Final = {
     "killed": "mysqld killed",
     "frozen": "mysqld frozen",
     "host_lost": "host frozen",
     "isolated": "network partition",
+    "switchover": "planned switchover",
 }
-_FAULT_PARTS: Final = ("killed", "frozen", "host-lost", "isolated")
+_OUTAGE_PARTS: Final = ("killed", "frozen", "host-lost", "isolated", "switchover")
+# The READMEs' table: the titles of the systems in COMPARED, and of the parts.
+_COMPARISONS: Final = {
+    "comparison": (
+        ("raftctl", "Group Replication, tuned", "Group Replication, default"),
+        {"killed": "primary's mysqld killed", "host-lost": "primary's host frozen", "switchover": "planned switchover"},
+    ),
+    "comparison-zh": (
+        ("raftctl", "调优的组复制", "默认的组复制"),
+        {"killed": "主库的 mysqld 被杀", "host-lost": "主库的服务器卡死", "switchover": "计划内切换"},
+    ),
+}
 
 
 class Block(NamedTuple):
-    """`table` gets the runs of those `parts` that were measured. `has_source`: command and machine follow it."""
+    """`table` gets the runs of those `parts` that were measured."""
 
     parts: tuple[str, ...]
     table: Callable[[Sequence[Run]], str]
-    has_source: bool = True
 
 
 def _columns(*parts: str, corner: str = "", **columns: str) -> Block:
@@ -39,7 +71,7 @@ def _columns(*parts: str, corner: str = "", **columns: str) -> Block:
 
 
 def _figure(figure: str) -> Block:
-    return Block(("throughput",), partial(tables.by_load, figure=figure), has_source=False)
+    return Block(("throughput",), partial(tables.by_load, figure=figure))
 
 
 BLOCKS: Final = {
@@ -47,14 +79,13 @@ BLOCKS: Final = {
     "transactions-per-second": _figure("tps"),
     "p99-ms": _figure("p99"),
     "replica-lag-ms": _figure("lag"),
-    "settings": Block(("throughput",), tables.settings, has_source=False),
+    "settings": Block(("throughput",), tables.settings),
     "group-commits": _columns(
         "group-commits", corner="commits per second", commits_1="1 client", commits_8="8", commits_64="64"
     ),
     "address": Block(("address",), tables.address),
-    "address-errors": Block(("address",), tables.address_errors, has_source=False),
-    "faults": _columns(*_FAULT_PARTS, corner="no writes for (s)", **_FAULTS),
-    "switchover": _columns("switchover", switchover="no writes for (s)"),
+    "address-errors": Block(("address",), tables.address_errors),
+    "outages": _columns(*_OUTAGE_PARTS, corner="no writes for (s)", **_OUTAGES),
     "modes": Block(("modes",), tables.modes),
     "aged": Block(("aged",), tables.aged),
     "recovery": _columns(
@@ -83,51 +114,67 @@ BLOCKS: Final = {
         clusters="`status` of 200 clusters (s)",
         clusters_mb="the memory that this adds (MB)",
     ),
-    # `make bench` does not measure these. Each has its method in the file of samples.
-    "compression": _columns(
-        "compression", corner="transactions per second, slow disk", tps_1="1 client", tps_64="64 clients"
-    ),
-    "switchover-steps": _columns("steps", corner="planned switchover, 3 members", switchover="ms"),
-    "failover-steps": _columns("steps", corner="mysqld of the primary killed, 9 members", killed="ms"),
 }
 
 
 def block(name: str, results: Results) -> str:
-    """Return a table and its source, "" if nothing of it was measured."""
-    parts, table, has_source = BLOCKS[name]
-    runs = {part: results[part] for part in parts if part in results}
-    text = table(list(runs.values())) if runs else ""
-    methods: dict[str, dict[str, None]] = {}
-    for run in runs.values() if text and has_source else ():
-        methods.setdefault(run.machine, {})[run.method] = None
-    return "\n\n".join([text, *(f"From {', '.join(found)}. {machine}." for machine, found in methods.items())])
+    """Return a table, "" if nothing of it was measured."""
+    parts, table = BLOCKS[name]
+    runs = [results[part] for part in parts if part in results]
+    return table(runs) if runs else ""
+
+
+def sources(results: Results) -> list[str]:
+    """Return each command that measured these parts, with its machine."""
+    return list(dict.fromkeys(f"{run.method}. {run.machine}." for run in results.values()))
 
 
 def report(results: Results) -> str:
     """Return all tables of these parts, for a terminal."""
-    return "".join(f"\n## {name}\n\n{text}\n" for name in BLOCKS if (text := block(name, results)))
+    found = [f"## {name}\n\n{text}" for name in BLOCKS if (text := block(name, results))]
+    return "\n\n".join(["", *found, *sources(results)])
 
 
-def generated(page: str, results: Results) -> dict[str, str]:
-    """Return the page with these results, and the plots, by the names of their files."""
+def _comparison(name: str, results: Results) -> str:
+    systems, titles = _COMPARISONS[name]
+
+    def median(part: str, system: str) -> str:
+        (samples,) = results[part].samples.values()
+        return tables.number(statistics.median(samples[system]))
+
+    rows = ([title, *(median(part, system) for system in COMPARED)] for part, title in titles.items())
+    return tables.markdown(["", *systems], rows)
+
+
+def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
+    """Return the pages with these results, and the plots, by their paths below `root`."""
+    texts = {name: block(name, results) for name in BLOCKS}
+    texts |= {name: _comparison(name, results) for name in _COMPARISONS}
+    texts["source"] = "\n\n".join(sources(results))
 
     def filled(found: re.Match[str]) -> str:
-        missing = f"Not measured yet: `make bench PART={BLOCKS[found[1]].parts[0]}`."
-        return f"<!-- {found[1]} -->\n{block(found[1], results) or missing}\n<!-- end -->"
+        return f"<!-- {found[1]} -->\n{texts[found[1]]}\n<!-- end -->"
 
-    outages = [results[part] for part in (*_FAULT_PARTS, "switchover") if part in results]
-    return {
-        PAGE: _BLOCK.sub(filled, page),
-        "performance.svg": plots.outages(outages, _FAULTS | {"switchover": "planned switchover"}),
-        "throughput.svg": plots.throughput(results["throughput"]),
+    outages = [results[part] for part in _OUTAGE_PARTS if part in results]
+    return {name: _BLOCK.sub(filled, (root / name).read_text()) for name in PAGES} | {
+        f"{_FOLDER}/performance.svg": plots.outages(outages, _OUTAGES),
+        f"{_FOLDER}/throughput.svg": plots.throughput(results["throughput"]),
     }
 
 
-def publish(runs: Results, docs: Path = DOCS) -> None:
-    """Replace these parts in the samples, the page and the plots. Tuning candidates are left out."""
-    known = {part: run.without(set(run.systems) - set(names.ALL)) for part, run in runs.items()}
-    results = load(docs / SAMPLES) | known
-    files = generated((docs / PAGE).read_text(), results)
-    save(docs / SAMPLES, results)
+def publish(stored: Results, root: Path = ROOT) -> None:
+    """Replace all published samples, tables and plots. Other parts and systems are left out.
+
+    Raises SystemExit, before any change, unless one command has measured everything on one machine."""
+    results = {part: stored[part].without(set(stored[part].systems) - SYSTEMS) for part in PUBLISHED if part in stored}
+    missing = [
+        part for part, systems in PUBLISHED.items() if part not in results or set(systems) - set(results[part].systems)
+    ]
+    if missing:
+        raise SystemExit(f"the docs are unchanged, because these parts lack samples: {', '.join(missing)}")
+    if len(found := sources(results)) > 1:
+        raise SystemExit("\n".join(["the docs are unchanged, because the samples are from different runs:", *found]))
+    files = generated(results, root)
+    save(root / SAMPLES, results)
     for name, text in files.items():
-        (docs / name).write_text(text)
+        (root / name).write_text(text)

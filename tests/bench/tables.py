@@ -88,7 +88,7 @@ def aged(runs: Sequence[Run]) -> str:
 
 
 def address(runs: Sequence[Run]) -> str:
-    """Return the outages of the three clients, and what one address adds."""
+    """Return the outages at each address, and what it adds to that of the direct client."""
     (run,) = runs
 
     def added(fault: str, way: str) -> str:
@@ -98,12 +98,12 @@ def address(runs: Sequence[Run]) -> str:
     rows = (
         [
             title,
-            *(spread(run.of(f"{fault} {way}", names.WITH_VIP)) for way in (names.DIRECT, *_ONE_ADDRESS)),
+            *(spread(run.of(f"{fault} {way}", names.WITH_VIP)) for way in _ONE_ADDRESS),
             *(added(fault, way) for way in _ONE_ADDRESS),
         ]
         for fault, title in _CHANGES.items()
     )
-    head = ["no writes for (s)", "direct", *_ONE_ADDRESS.values(), "VIP - direct (ms)", "HAProxy - direct (ms)"]
+    head = ["no writes for (s)", *_ONE_ADDRESS.values(), "the VIP adds (ms)", "HAProxy adds (ms)"]
     return markdown(head, rows)
 
 
@@ -128,7 +128,9 @@ def address_errors(runs: Sequence[Run]) -> str:
         row(f"{dead}: errors", "dead_errors", total),
         row(f"connections that hang, of {opened:,.0f} opened during kills", "hanging", total),
     )
-    return markdown(["", "direct", *_ONE_ADDRESS.values()], (cells for cells in rows if any(cells[1:])))
+    return markdown(
+        ["", "connected to every member", *_ONE_ADDRESS.values()], (cells for cells in rows if any(cells[1:]))
+    )
 
 
 def against_plain(runs: Sequence[Run]) -> str:

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 import socket
-from pathlib import Path
 
-from tests.bench import address, names, page, parts, tables
+from tests.bench import address, names, parts, tables
 from tests.bench.application import Write, hanging
 from tests.bench.choices import Choices
 from tests.bench.results import Run
@@ -46,14 +44,6 @@ def test_errors_pauses_and_hanging_connections_are_shown() -> None:
     found = rows(tables.address_errors([measured()]))
     assert [row[2:] for row in found] == [["**2** (1 to 5)", ""], ["**0.050**", ""], ["**0**", ""], ["**0**", "**3**"]]
     assert ("60 s" in found[1][0], "1,000" in found[3][0]) == (True, True)
-
-
-def test_the_part_is_published(tmp_path: Path) -> None:
-    for name in (page.PAGE, page.SAMPLES):
-        shutil.copy(page.DOCS / name, tmp_path)
-    page.publish({parts.ADDRESS: measured()}, tmp_path)
-    text = (tmp_path / page.PAGE).read_text()
-    assert (tables.address([measured()]) in text, tables.address_errors([measured()]) in text) == (True, True)
 
 
 def test_some_steps_run_in_the_first_round_only(monkeypatch) -> None:

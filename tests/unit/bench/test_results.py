@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import platform
 import shutil
+from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -13,7 +14,7 @@ from tests.bench import machine, names, page, plots, tables
 from tests.bench.__main__ import main
 from tests.bench.clusters import START
 from tests.bench.parts import PARTS
-from tests.bench.results import Cell, Run, load, save
+from tests.bench.results import Cell, Results, Run, load, save
 
 CELL = Cell("oltp_write_only", "slow", 16)
 KILLED = Run("a laptop", "a test", {"killed": {names.RAFTCTL: [0.2, 0.4, 0.3], names.SCRIPT: [0.25]}})
@@ -58,26 +59,64 @@ def test_the_plots_have_one_bar_for_each_median() -> None:
 def test_every_system_can_start_and_every_part_is_shown() -> None:
     assert set(START) == set(names.ALL) == {name for part in PARTS.values() for name in part.systems}
     assert PARTS.keys() <= {part for block in page.BLOCKS.values() for part in block.parts}
-    text = (page.DOCS / page.PAGE).read_text()
-    assert [name for name in page.BLOCKS if f"<!-- {name} -->" not in text] == []
+    text = (page.ROOT / page.PAGE).read_text()
+    published = [name for name, block in page.BLOCKS.items() if page.PUBLISHED.keys() & block.parts]
+    assert [name for name in page.BLOCKS if f"<!-- {name} -->" in text] == published
 
 
-def test_the_page_and_its_plots_show_the_stored_samples() -> None:
-    wanted = page.generated((page.DOCS / page.PAGE).read_text(), load(page.DOCS / page.SAMPLES))
-    assert {name: (page.DOCS / name).read_text() for name in wanted} == wanted
+def test_the_pages_and_plots_show_the_stored_samples() -> None:
+    wanted = page.generated(load(page.ROOT / page.SAMPLES))
+    assert {name: (page.ROOT / name).read_text() for name in wanted} == wanted
 
 
-def test_a_run_replaces_only_its_part_and_leaves_candidates_out(tmp_path: Path) -> None:
-    for name in (page.PAGE, page.SAMPLES):
-        shutil.copy(page.DOCS / name, tmp_path)
-    before = load(tmp_path / page.SAMPLES)
-    page.publish({"throughput": throughput("replica_parallel_workers=3")}, tmp_path)
-    after, text = load(tmp_path / page.SAMPLES), (tmp_path / page.PAGE).read_text()
-    assert after == before | {"throughput": throughput()}
-    assert "a server" in page.block("against-plain", after)
-    assert page.block("against-plain", after) in text
-    assert page.block("faults", before) in text
-    assert bars((tmp_path / "throughput.svg").read_text()) == 4
+def test_the_stored_samples_are_from_one_run() -> None:
+    """To renew them: `make bench ROUNDS=2 ARGS=--docs`."""
+    sources = page.sources(load(page.ROOT / page.SAMPLES))
+    assert len(sources) == 1
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    for name in page.PAGES:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(page.ROOT / name, tmp_path / name)
+    return tmp_path
+
+
+def one_run() -> Results:
+    return {part: Run("a server", "a test", run.samples) for part, run in load(page.ROOT / page.SAMPLES).items()}
+
+
+def test_a_run_for_the_docs_rewrites_every_page(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    canned = one_run()
+    canned["killed"].samples["killed"][names.RAFTCTL] = [4321]
+
+    def measure(runs, systems, *_):
+        for part in runs:
+            for system in systems & set(PARTS[part].systems):
+                yield part, system, {key: canned[part].of(key, system) for key in canned[part].samples}
+
+    monkeypatch.setattr("tests.bench.parts.measure", measure)
+    monkeypatch.setattr("tests.bench.__main__._machine", lambda: "a server")
+    monkeypatch.setattr("tests.bench.__main__._require_machine", lambda *_, **__: None)
+    monkeypatch.setattr(page, "publish", partial(page.publish, root=project))
+    main(["--docs", "--json", str(project / "bench.json")])
+    assert all("4321" in (project / name).read_text() for name in page.PAGES)
+    assert (project / page.PAGE).read_text().count("a server") == 1
+
+
+def test_other_parts_and_candidates_are_not_published(project: Path) -> None:
+    page.publish(one_run() | {"modes": KILLED, "throughput": throughput(names.FROM_DISK, "sync_binlog=0")}, project)
+    assert load(project / page.SAMPLES) == one_run() | {"throughput": throughput(names.FROM_DISK)}
+
+
+def test_an_incomplete_or_mixed_run_is_not_published(project: Path) -> None:
+    mixed = one_run()
+    mixed["idle"].machine = "a laptop"
+    for results in (mixed, {}, one_run() | {"throughput": throughput()}):
+        with pytest.raises(SystemExit):
+            page.publish(results, project)
+    assert not (project / page.SAMPLES).exists()
 
 
 def test_samples_of_two_machines_are_not_mixed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
