@@ -20,11 +20,13 @@ from raftctl.cluster.state import Engine, Member, MemberRole
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
 from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
-from raftctl.monitoring.failovers import Failover, Failovers
+from raftctl.monitoring.alerts import alert_of
 from raftctl.mysql.requirements.row import Requirement
 from raftctl.mysql.requirements.table import sections
 from raftctl.mysql.server_config import member_settings, render
 from raftctl.status.build import build_status
+from raftctl.status.catalogue import IssueCode
+from raftctl.status.history import Failover
 
 HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parent.parent
@@ -207,15 +209,13 @@ def metrics_page() -> str:
         primary="db1",
         replicas=2,
         group=GroupView(""),
-        outlook=Outlook(),
+        tolerance=Outlook(),
         vip=VipReport("192.0.2.50/24"),
         mysqld_state="primary",
         source=SemiSync(True, True, 1, 0, 2, False, False),
         expiries={"controller": 0},
-        failovers=Failovers(last=Failover(0, "db1", 1.0)),
-        status=build_status(
-            members={"db1": Member("db1", MemberRole.DATA, "", "")}, answers={}, foresee=lambda *_: Outlook()
-        ),
+        failovers=metrics.Failovers(last=Failover(0, "db1", 1.0)),
+        status=build_status(members={"db1": Member("db1", MemberRole.DATA, "", "")}, answers={}),
     )
     rows = []
     for family in text_string_to_metric_families(metrics.render(sample).decode()):
@@ -237,12 +237,58 @@ The metrics `raftctl_group_...` exist only with `engine: group`.
 """
 
 
+def problems() -> str:
+    text = """# Problems
+
+Each problem in `raftctl status` ends with a code in parentheses. The most urgent ones come first. Members that are lost
+are one problem: its consequences stand below it, and it is as severe as the worst of them. `status -o json`,
+`GET /v1/status`, `raftctl check` and the metrics list every code by itself.
+
+Lines below the problems that end with the name of a [requirement](requirements.md) are *notices*. They do not change
+the cluster's health. In JSON they are in `notices`.
+"""
+    for title, critical in (("Writes do not work, or are not safe", True), ("Something needs attention", False)):
+        text += f"\n## {title}\n\n| code | meaning | what to do |\n|---|---|---|\n"
+        for entry in (code.entry for code in IssueCode if code.critical is critical):
+            advice = ". ".join(filter(None, [entry.advice.format(member="NAME"), entry.manual]))
+            text += f"| `{entry.code}` | {entry.meaning} | {advice} |\n"
+    return f"""{text}
+## Checks, messages and alerts
+
+- A `critical` code makes the cluster's health `critical`, any other `degraded`. `info` counts as a warning, except in
+  messages.
+- `raftctl check all` reports every code. `no-quorum` and `quorum-unknown` are CRITICAL in every topic. For lag, `-w`
+  and `-c` decide.
+- A message comes sooner if another one is sent anyway. A lost member's way back is not told.
+- An alert has the labels `cluster`, `code`, `severity`, and `member` unless it concerns the whole cluster.
+  `RaftctlTwoWritable` also fires if only Prometheus reaches both servers. Controllers do not know the inventory, so a
+  host that is only there fires `RaftctlScrapeFailing`, and not `RaftctlNotAMember`.
+
+| code | severity | topic of `check` | message after | alert | may follow from the loss of |
+|---|---|---|---|---|---|
+{"".join(map(_reporting, sorted(IssueCode)))}"""
+
+
+def _reporting(code: IssueCode) -> str:
+    entry, rule = code.entry, alert_of(code)
+    seconds = entry.message_after_seconds
+    message = "as an event of the history" if seconds is None else f"{seconds:g}s"
+    alert = f"`{rule['alert']}` after {rule['for']}"
+    if entry.alert_unless:
+        alert += f", but not with `{entry.alert_unless}`"
+    if entry.alert_after is None:  # no controller reports it
+        message = alert = "none"
+    follows = ", ".join(loss.value for loss in entry.follows)
+    return f"| {code} | {entry.severity} | {', '.join(entry.topics)} | {message} | {alert} | {follows} |\n"
+
+
 PAGES: Final[dict[str, Callable[[], str]]] = {
     "commands.md": commands,
     "settings.md": settings,
     "requirements.md": requirements,
     "api.md": api,
     "metrics.md": metrics_page,
+    "problems.md": problems,
 }
 
 if __name__ == "__main__":

@@ -5,9 +5,7 @@ from __future__ import annotations
 import contextlib
 import getpass
 import os
-import re
 import socket
-import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
@@ -20,21 +18,21 @@ from raftctl.client.dial import dial_from_host
 from raftctl.client.known_servers import known_servers, with_known_ports
 from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters, require_operator
 from raftctl.client.selection import Selection, Via
-from raftctl.cluster.facts import MemberFacts, Outlook
-from raftctl.cluster.state import ClusterState, Member, MemberRole, ServerCertificate
+from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.state import Member, MemberRole, ServerCertificate
 from raftctl.errors import NoQuorumError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType
-from raftctl.status.build import Answer, DirectAnswer, build_status
-from raftctl.status.issues import NOT_ASKED
+from raftctl.status.build import build_status
+from raftctl.status.evidence import Answer, DirectAnswer
+from raftctl.status.issues import contact_remark
 from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode, MemberRow
+from raftctl.waiting import Deadline
 
 _ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, members only in the Raft log, mysqlds
 MEMBER_SECONDS = 1.0  # for each round, unless --timeout says otherwise
 PATIENT_SECONDS = 12.0  # total time for the second attempt, before raftctl refuses a change because there is no quorum
 SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _CLUSTERS_AT_ONCE = 16  # with more, this machine's own TLS work takes longer than MEMBER_SECONDS
-# The parts of the issue `member-unreachable` that do not say why a controller is missing.
-_BESIDE_THE_QUORUM = re.compile(r"^the controller gives no status: |\. MySQL gives no status: .*?(?=\. Another |$)")
 
 T = TypeVar("T")
 
@@ -68,14 +66,13 @@ class Cluster:
         found = []
         for way in ways:
             answers = self._ask(way, members, self._round_seconds(way, timeout, len(ways)))
-            found.append((way, answers))
+            via = dict.fromkeys(answers, "ssh") if way is self._tunnelled else {}
+            found.append(build_status(members=members, answers=answers, now_via=via, cluster=self.name))
             if any(isinstance(answer, MemberFacts) for answer in answers.values()):
                 self.api = way
-                break
-        else:  # no controller answered: prefer the route (direct or SSH) on which a mysqld answered
-            way, answers = min(found, key=lambda one: all(isinstance(answer, str) for answer in one[1].values()))
-        via = dict.fromkeys(answers, "ssh") if way is self._tunnelled else {}
-        return build_status(members=members, answers=answers, foresee=_foresee, now_via=via, cluster=self.name)
+                return found[-1]
+        # No controller answered: prefer the route (direct or SSH) on which a mysqld answered.
+        return max(found, key=lambda now: any(row.via for row in now.members))
 
     def overview(self, timeout: float | None = None) -> ClusterStatus:
         """Get the cluster's status from one controller. If it is incomplete, call `self.status`.
@@ -87,13 +84,13 @@ class Cluster:
             return self.status(timeout)
         for way in self._ways(None):
             way.keeps = False  # keeping connections to hundreds of clusters open would use up the file descriptors
-        began, members = time.monotonic(), self.inventory.members()
+        deadline, members = Deadline(timeout or 0.0), self.inventory.members()
         seconds = self._round_seconds(self.api, timeout, len(self._ways(timeout)))
         first = dict(list(members.items())[:1])
         for found in self.api.fetch_all(first, "/v1/status", seconds, ClusterStatus).values():
             if isinstance(found, ClusterStatus) and _is_complete(found, members):
                 return found
-        return self.status(timeout and max(0.1, timeout - (time.monotonic() - began)))
+        return self.status(timeout and max(0.1, deadline.left))
 
     def fetch_all(self, path: str, timeout: float | None, kind: type[T]) -> dict[str, T | str]:
         """GET `path` from all members of the inventory. An error is returned as text."""
@@ -144,12 +141,12 @@ class Cluster:
     def post(self, now: ClusterStatus, path: str, body: object, timeout: float) -> dict[str, Any]:
         """POST to the leader, directly or through SSH. If one way fails, try the other."""
         require_operator(self.inventory)
-        members, deadline = self.in_order(now), time.monotonic() + timeout
+        members, deadline = self.in_order(now), Deadline(timeout)
         *ways, last = self._ways(timeout)
         for way in ways:
             with contextlib.suppress(NoQuorumError):  # the request changed nothing, so try the next route
                 return way.post(members, path, body, timeout)
-        return last.post(members, path, body, max(MEMBER_SECONDS, deadline - time.monotonic()))
+        return last.post(members, path, body, max(MEMBER_SECONDS, deadline.left))
 
     def ask(self, member: Member, timeout: float) -> MemberFacts:
         """Ask one controller for its status (`GET /v1/member`). Raises CallError."""
@@ -159,9 +156,7 @@ class Cluster:
         """Ask the controllers, then the MySQL servers whose controllers did not answer.
 
         Each batch of parallel requests may take `timeout` seconds."""
-        answers: dict[str, Answer] = dict.fromkeys(members, NOT_ASKED)
-        if self.via is not Via.DIRECT:
-            answers.update(self._ask_api(way, members, timeout))
+        answers = {} if self.via is Via.DIRECT else self._ask_api(way, members, timeout)
         known = known_servers(self.inventory.credentials, answers.values())
         members = with_known_ports(self.inventory, answers.values()).members()
         if self.via is Via.API:
@@ -194,7 +189,7 @@ class Cluster:
         silent = {
             name: member
             for name, member in members.items()
-            if member.role is not MemberRole.WITNESS and isinstance(answers[name], str)
+            if member.role is not MemberRole.WITNESS and not isinstance(answers.get(name), MemberFacts)
         }
         if not silent:
             return {}
@@ -203,22 +198,20 @@ class Cluster:
         ask = ask_mysql(self.inventory, timeout, known=known)
         found: dict[str, Answer] = {}
         for name, outcome in in_parallel(silent, ask, timeout).items():
-            error = str(answers[name])
-            if isinstance(outcome, str):
-                why = outcome.removeprefix(f"{members[name].mysql}: ")
-                # an error of SSH itself is in both texts: show it once
-                found[name] = error if outcome in error else f"{error}. MySQL gives no status: {why}"
-            else:
-                found[name] = DirectAnswer(mysql=outcome, error=error)
+            error = str(answers[name]) if name in answers else None
+            if not isinstance(outcome, str):
+                found[name] = DirectAnswer(outcome, error)
+            elif outcome not in (error or ""):  # an error of SSH itself is in both texts: show it once
+                found[name] = DirectAnswer(outcome.removeprefix(f"{members[name].mysql}: "), error)
         return found
 
 
 def _no_quorum(now: ClusterStatus) -> NoQuorumError:
-    silent = {issue.member: issue.text for issue in now.issues if issue.code is IssueCode.MEMBER_UNREACHABLE}
+    missing = {row.name: row for row in now.members if row.raft.state is None}
     causes = [issue.text for issue in now.issues if issue.code is IssueCode.NO_QUORUM]
-    causes += [of_member(str(name), _BESIDE_THE_QUORUM.sub("", text)) for name, text in silent.items()]
-    missing = [row.name for row in now.members if row.name in silent]
-    survivors = [row.name for row in now.members if row.name not in silent]
+    for name, row in missing.items():
+        causes.append(of_member(name, (row.controller_error or "it was not asked") + contact_remark(row)))
+    survivors = [row.name for row in now.members if row.name not in missing]
     if not survivors:  # the fault may be on this machine: its network, its certificate or its clock
         hint = "run `raftctl doctor`: it checks the hosts, their controllers and the certificates"
     elif now.quorum.reachable >= now.quorum.required:
@@ -279,17 +272,9 @@ def open_if_possible(
     try:
         return _open(inventory, options.via)
     except tolerated as error:
-        unasked = build_status(members=inventory.members(), answers={}, foresee=_foresee, cluster=inventory.name)
+        unasked = build_status(members=inventory.members(), answers={}, cluster=inventory.name)
         why = Issue(IssueCode.QUORUM_UNKNOWN, None, f"{error}; {error.hint}")
         return msgspec.structs.replace(unasked, issues=(why,))
-
-
-def _foresee(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
-    from raftctl.planner.fault_tolerance import (
-        outlook_of_answers,  # slow to import, and a healthy cluster does not need it
-    )
-
-    return outlook_of_answers(state, facts, voters)
 
 
 def _is_complete(found: ClusterStatus, members: Mapping[str, Member]) -> bool:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.maintenance import NO_END
-from raftctl.cluster.state import HistoryEntry
-from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
+from raftctl.status.advice import problems
+from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
 
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"
-_TOLD_WITH_DETAIL: Final = (Event.CHANGE_SETTINGS, Event.SET_MEMBER, Event.PAUSE, Event.DRAIN)
 
 
 def count(number: int, noun: str) -> str:
@@ -29,13 +27,11 @@ def quorum_text(status: ClusterStatus) -> str:
 
 def first_problem(status: ClusterStatus) -> str:
     """Return the worst issue for a list of clusters, "" if there is none."""
-    issues = status.issues
-    more = f" (and {len(issues) - 1} more)" if len(issues) > 1 else ""
-    return f"{issues[0].member or ''}: {_short(issues[0])}{more}".removeprefix(": ") if issues else ""
-
-
-def _short(issue: Issue) -> str:
-    return "no controller was asked" if issue.code is IssueCode.QUORUM_UNKNOWN else issue.text
+    if not status.issues:
+        return ""
+    worst, others = status.issues[0], len(problems(status)) - 1
+    text = "no controller was asked" if worst.code is IssueCode.QUORUM_UNKNOWN else worst.text
+    return (f"{worst.member}: {text}" if worst.member else text) + (f" (and {others} more)" if others else "")
 
 
 def member_address(row: MemberRow) -> str:
@@ -104,14 +100,3 @@ def kept_data(status: ClusterStatus) -> list[str]:
             size = f"{one.bytes / (1 << 20):.1f} MiB"
             lines.append(f"{row.name}: {one.path} ({size}{until}) has {one.why}. To remove it there: {one.remove}")
     return lines
-
-
-def entry_member(entry: HistoryEntry) -> str:
-    """Return the member that a history entry is about, "" if it is about the whole cluster."""
-    is_change = entry.before != entry.after or entry.kind == Event.COMPLETE_PROMOTION
-    return entry.member or (entry.after or entry.before if is_change else "")
-
-
-def entry_why(entry: HistoryEntry) -> str:
-    details = [f"{name}: {value}" for name, value in entry.detail.items()] if entry.kind in _TOLD_WITH_DETAIL else []
-    return " ".join("; ".join(filter(None, [entry.why, *details])).split()) or Event(entry.kind).meaning

@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from raftctl.monitoring.prometheus import ANY_JOB, best_informed
-from raftctl.status.advice import ADVICE
 from raftctl.status.model import IssueCode
 
 HEADER: Final = """\
@@ -25,23 +24,13 @@ _DETAILS: Final = f"`raftctl -c {_CLUSTER} status` has the details."
 # How long an issue must last. A failover or a switchover that works is over before any of these.
 _CRITICAL_FOR: Final = "15s"
 _WARNING_FOR: Final = "30s"
-_LONGER_FOR: Final = {
-    # These pass by themselves, or follow from an issue that has fired already.
-    IssueCode.JOINING: "5m",
-    IssueCode.LEAVING: "5m",
-    IssueCode.NOT_A_VOTER: "5m",
-    IssueCode.NOT_IN_SYNC_SET: "5m",
-    IssueCode.REPLICA_LAGGING: "5m",
-    IssueCode.SINGLE_POINT_OF_FAILURE: "5m",
-    IssueCode.PAUSED: "1h",  # somebody wanted it, and may have forgotten it
-}
-_NEVER_EXPORTED: Final = frozenset({IssueCode.QUORUM_UNKNOWN})  # it is about the machine that runs a command
+_EXPORTED: Final = [code for code in IssueCode if code.entry.alert_after is not None]
 
 
 def rules() -> dict[str, Any]:
     """Return the content of a rule file. Prometheus evaluates the rules of one group in their order."""
     record = {"record": ISSUES, "expr": f"max by (cluster, code, member, severity) ({best_informed('raftctl_issue')})"}
-    of_issues = [_of_issue(code) for code in IssueCode if code not in _NEVER_EXPORTED]
+    of_issues = [alert_of(code) for code in _EXPORTED]
     every = [record, *_of_scrapes(), *_of_writes(), *_of_certificates(), *of_issues, _of_newer_issues()]
     return {"groups": [{"name": "raftctl", "interval": "5s", "rules": every}]}
 
@@ -56,7 +45,7 @@ def _alert(name: str, expression: str, *, lasts: str, severity: str, summary: st
     }
 
 
-def _issue(code: IssueCode) -> str:
+def _issue(code: str) -> str:
     return f'{ISSUES}{{code="{code}"}}'
 
 
@@ -65,20 +54,17 @@ def _by_member(expression: str) -> str:
     return f'label_replace({expression}, "member", "$1", "instance", "(.*)")'
 
 
-def _of_issue(code: IssueCode) -> Rule:
-    expression = _issue(code)
-    if code is IssueCode.PRIMARY_UNREACHABLE:
-        # Without a quorum the primary's mysqld may be writing (rule R14), and no other controller can tell.
-        expression += f" unless on (cluster) {_issue(IssueCode.NO_QUORUM)}"
-    elif code is IssueCode.TWO_WRITABLE:
-        # Prometheus may reach both sides of a network partition. A MySQL group may have several primaries.
-        seen = "count by (cluster) (raftctl_writable == 1) > 1 unless on (cluster) raftctl_group_members"
-        expression += f' or on (cluster) label_replace({seen}, "code", "{code}", "", "")'
-    advice = ADVICE.get(code, "").format(member=_MEMBER)
+def alert_of(code: IssueCode) -> Rule:
+    entry, expression = code.entry, _issue(code)
+    if entry.alert_unless:
+        expression += f" unless on (cluster) {_issue(entry.alert_unless)}"
+    if entry.alert_also:
+        expression += f' or on (cluster) label_replace({entry.alert_also}, "code", "{code}", "", "")'
+    advice = entry.advice.format(member=_MEMBER)
     return _alert(
         code.title().replace("-", ""),
         expression,
-        lasts=_LONGER_FOR.get(code, _CRITICAL_FOR if code.critical else _WARNING_FOR),
+        lasts=entry.alert_after or (_CRITICAL_FOR if code.critical else _WARNING_FOR),
         severity="critical" if code.critical else "warning",
         summary=f"{code}{{{{ with $labels.member }}}} on {{{{ . }}}}{{{{ end }}}}",
         description=f"{_DETAILS} What to do: {advice}." if advice else _DETAILS,
@@ -89,7 +75,7 @@ def _of_newer_issues() -> Rule:
     """The controllers may be newer than this file. The severity comes with their metric."""
     return _alert(
         "OtherIssue",
-        f'{ISSUES}{{code!~"{"|".join(code for code in IssueCode if code not in _NEVER_EXPORTED)}"}}',
+        f'{ISSUES}{{code!~"{"|".join(_EXPORTED)}"}}',
         lasts=_WARNING_FOR,
         severity="",
         summary="{{ $labels.code }}{{ with $labels.member }} on {{ . }}{{ end }}",

@@ -3,26 +3,27 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
-from raftctl.cluster.commands import Proof
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, make_id, span
-
-_BEGINS: Final = frozenset({Event.BEGIN_FAILOVER, Event.BEGIN_SWITCHOVER})
-_ENDS: Final = frozenset({Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED})
-_STEPS: Final = frozenset(
-    {
-        *_ENDS,
-        *(Event.BEGIN_SWITCHOVER, Event.STOP_WRITES, Event.PROMOTE, Event.OPENED, Event.FIRST_WRITE, Event.REJOINED),
-        *(Event.INIT_CLUSTER, Event.LEARN_CERTIFICATE, Event.CHANGE_TIMERS, Event.NOTIFIED),
-    }
+from raftctl.status.history import (
+    STEPS,
+    ChangeOutcome,
+    PrimaryChange,
+    StoredResult,
+    accepts_failover_loss,
+    changes_in,
+    entry_why,
+    result_from_text,
 )
+
+_ROUTINE: Final = frozenset({Event.INIT_CLUSTER, Event.LEARN_CERTIFICATE, Event.CHANGE_TIMERS, Event.NOTIFIED})
 # An issue of `status` tells these, and also when they end.
 _AS_ISSUES: Final = frozenset(
     {
@@ -31,6 +32,7 @@ _AS_ISSUES: Final = frozenset(
         *(Event.ERRANT_TRANSACTIONS, Event.ERRANT_TRANSACTIONS_GONE),
     }
 )
+_UNTOLD: Final = _ROUTINE | _AS_ISSUES | (STEPS - {Event.BEGIN_FAILOVER})
 _SUMMARIES: Final[Mapping[str, str]] = {
     Event.BEGIN_FAILOVER: "a failover has begun",
     Event.ABORT_SWITCHOVER: "a switchover was aborted",
@@ -52,32 +54,17 @@ def events_after(history: Sequence[HistoryEntry], index: int, noticed: Mapping[i
     `noticed`: for how many seconds the primary had failed when an epoch began, as far as known."""
     if not history or history[-1].index <= index:
         return []
-    changes = [steps for steps in _changes(history) if steps[-1].index > index]
-    folded = {step.index for steps in changes for step in steps}
+    complete = [one for one in changes_in(history) if one.outcome is ChangeOutcome.COMPLETE and one.decisions]
+    changes = [one for one in complete if one.decisions[-1].index > index]
+    folded = {step.index for one in changes for step in one.decisions}
     others = (_single(entry) for entry in history if entry.index > index and entry.index not in folded)
-    return [*(_change(steps, history, noticed) for steps in changes), *filter(None, others)]
+    return [*(_change(one, history, noticed) for one in changes), *filter(None, others)]
 
 
-def _changes(history: Sequence[HistoryEntry]) -> Iterator[list[HistoryEntry]]:
-    """Yield the main steps of each change of primary that is complete."""
-    steps: list[HistoryEntry] = []
-    for entry in history:
-        if entry.kind in _BEGINS or (steps and entry.kind in (Event.STOP_WRITES, Event.PROMOTE)):
-            steps.append(entry)
-        elif entry.kind in (Event.ABORT_SWITCHOVER, Event.FORCE_MEMBERS):
-            steps = []
-        elif entry.kind in _ENDS and (steps or entry.kind == Event.GROUP_ELECTED):
-            yield [*steps, entry]
-            steps = []
-
-
-def _change(steps: list[HistoryEntry], history: Sequence[HistoryEntry], noticed: Mapping[int, float]) -> Occurrence:
-    first, last = steps[0], steps[-1]
+def _change(change: PrimaryChange, history: Sequence[HistoryEntry], noticed: Mapping[int, float]) -> Occurrence:
+    first, last, failure = change.decisions[0], change.decisions[-1], change.failure
     old, new = first.before, last.after
-    failure = next((step for step in steps if step.kind == Event.BEGIN_FAILOVER), None)
-    if first.kind == Event.GROUP_ELECTED:
-        failure = first
-    stop = next((step for step in steps if not step.after), last)
+    stop = next((step for step in change.decisions if not step.after), last)
     opened = next((e for e in history if e.kind == Event.OPENED and e.epoch == last.epoch), last)
     seconds = max(min(opened.at_ms, last.at_ms) - stop.at_ms, 0) / 1000
     before = noticed.get(stop.epoch) if stop is failure else 0.0
@@ -87,12 +74,10 @@ def _change(steps: list[HistoryEntry], history: Sequence[HistoryEntry], noticed:
         outage = "" if stop is last else f"Writes resumed {span(seconds)} after the failover began."
     kind = FAILOVER if failure else SWITCHOVER
     loss, advice = "No acknowledged write was lost.", ""
-    if any(step.detail.get("proof") == Proof.ASYNC_MAJORITY for step in steps):
+    if change.is_async:
         loss = f"Acknowledged writes that only {old} had are lost, because durability is async."
         advice = f"when {old} returns, `raftctl history` says whether it had such writes, and where they are saved"
-    if any(
-        e.kind == Event.LOSS_ACCEPTED and "failover" in e.detail and first.index < e.index < last.index for e in history
-    ):
+    if any(accepts_failover_loss(e) and first.index < e.index < last.index for e in history):
         loss = "Acknowledged writes may be lost: a person has accepted that."
     why = (failure or first).why.rstrip(".")
     return Occurrence(
@@ -110,20 +95,18 @@ def _change(steps: list[HistoryEntry], history: Sequence[HistoryEntry], noticed:
 
 
 def _single(entry: HistoryEntry) -> Occurrence | None:
-    if entry.kind in _STEPS or entry.kind in _AS_ISSUES:
+    if entry.kind in _UNTOLD:
         return None
     event = Event(entry.kind)
-    severity = event.severity
+    severity, result = event.severity, result_from_text(entry)
     if event is Event.HOOK:  # a refusal of `before_switchover` is shown to the person who asked
-        if not entry.why.startswith("after_") or entry.why.endswith(": exit status 0"):
+        if result is not StoredResult.ROLE_HOOK_FAILED:
             return None
         severity = Severity.WARNING
-    elif event is Event.FENCE_FROM_OUTSIDE and entry.why.startswith("not reached") and "hook" not in entry.detail:
+    elif result is StoredResult.NOT_FENCED:
         severity = Severity.INFO  # usual for a lost host, and nothing depends on it
     words = entry.kind.replace("-", " ")
     summary = _SUMMARIES.get(event, "").format(member=entry.member)
-    is_in_detail = event in (Event.CHANGE_SETTINGS, Event.SET_MEMBER, Event.DRAIN)
-    details = [f"{name}: {value}" for name, value in entry.detail.items()] if is_in_detail else []
     return Occurrence(
         id=make_id(entry.kind, entry.index, entry.at_ms),
         kind=entry.kind,
@@ -131,7 +114,7 @@ def _single(entry: HistoryEntry) -> Occurrence | None:
         member=(entry.before if event is Event.BEGIN_FAILOVER else entry.member) or None,
         at=utc(entry.at_ms),
         summary=summary or (f"{entry.member}: {words}" if entry.member else words),
-        text="; ".join(filter(None, [entry.why, *details])) or event.meaning,
+        text=entry_why(entry),
     )
 
 

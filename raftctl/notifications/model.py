@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.events import Severity
+from raftctl.status.advice import Problem
 
 # Kinds besides those of the history and the codes of the issues
 FAILOVER: Final = "failover"
@@ -47,10 +49,11 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Message(msgspec.Struct, frozen=True):
-    """Events that are told together, the most important first."""
+    """Events that are told together, the most important first. `problems`: all that the status had then."""
 
     events: tuple[Occurrence, ...]
     situation: Situation
+    problems: Sequence[Problem] = ()
 
     @property
     def id(self) -> str:
@@ -68,7 +71,7 @@ class Message(msgspec.Struct, frozen=True):
         return [msgspec.to_builtins(event) | msgspec.to_builtins(self.situation) for event in self.events]
 
 
-class Problem(msgspec.Struct, frozen=True, array_like=True):
+class ToldIssue(msgspec.Struct, frozen=True, array_like=True):
     """An issue of `status` that has been told, and has not ended. `member` is "" for the whole cluster."""
 
     code: str
@@ -84,7 +87,7 @@ class Bookmark(msgspec.Struct, frozen=True, kw_only=True):
     index: int
     serial: int
     at_ms: int
-    problems: tuple[Problem, ...] = ()
+    problems: tuple[ToldIssue, ...] = ()
 
 
 def make_id(*parts: object) -> str:

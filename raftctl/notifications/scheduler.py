@@ -1,4 +1,4 @@
-"""Decide when a receiver gets a message, and what is in it. The leader has one `Teller` for each receiver.
+"""Decide when a receiver gets a message, and what is in it. The leader has one `Scheduler` for each receiver.
 
 Each event has a time at which it is due. When the first is due, the others that belong to the incident go with it."""
 
@@ -18,7 +18,8 @@ from raftctl.cluster.state import HistoryEntry, MemberRole
 from raftctl.notifications import from_status as issues
 from raftctl.notifications.from_history import events_after
 from raftctl.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
-from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Problem, Situation
+from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
+from raftctl.status.advice import problems
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
@@ -35,7 +36,7 @@ _AGAIN_SECONDS: Final = 0.25
 
 ELECTION_PATIENCES: Final = 4  # if enough voters answer, they get so many times `Look.patience` to elect a leader
 UPDATES_MAX: Final = 3  # messages about writes that stop or resume while the quorum is lost
-_KEY: Final = (IssueCode.NO_QUORUM.value, "")
+_NO_QUORUM: Final = (IssueCode.NO_QUORUM.value, "")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -73,7 +74,7 @@ class Flaps:
         return CALM_SECONDS if count >= FLAPS_MAX else BRIEF_SECONDS
 
 
-class Teller:
+class Scheduler:
     """Call `step` when the cluster has news, and at `due_at`. `mark` says what has been told."""
 
     def __init__(self, mark: Bookmark, level: Severity) -> None:
@@ -111,7 +112,7 @@ class Teller:
 
         beginning = [key for key, at in begins.items() if at <= now or _goes_along(key, look, events, is_critical)]
         basis = look.status.cluster, look.status.incarnation, self.mark.serial
-        new = {key: Problem(*key, look.wall_ms(self._seen[key])) for key in beginning}
+        new = {key: ToldIssue(*key, look.wall_ms(self._seen[key])) for key in beginning}
         events += [issues.begun(found[key], look.status, new[key].since_ms, basis=basis) for key in beginning]
         for key in reminded:
             event = issues.begun(found[key], look.status, told[key].since_ms, basis=basis)
@@ -136,9 +137,9 @@ class Teller:
         No mark is stored for what is below the level, so the next leader finds that again. It must not go along with
         a later incident: neither an old event, nor a switchover after which the primary has changed again."""
         events = events_after(look.history, self.mark.index, look.noticed)
-        overtaken = [event for event in events if event.kind in (FAILOVER, SWITCHOVER)][:-1]
+        superseded = [event for event in events if event.kind in (FAILOVER, SWITCHOVER)][:-1]
         oldest, level = utc(look.at_ms - ALONG_MS), RANK[self._level]
-        return [e for e in events if RANK[e.severity] >= level or (e.at >= oldest and e not in overtaken)]
+        return [e for e in events if RANK[e.severity] >= level or (e.at >= oldest and e not in superseded)]
 
     def _begins(self, keys: list[Key], lost: set[str], look: Look) -> dict[Key, float]:
         """Return when each new issue is due. What follows from the loss or the drain of a member is left out."""
@@ -165,7 +166,7 @@ class Teller:
                 due[code, member] = self._seen[code, member] + seconds
         return due
 
-    def _ends(self, told: Mapping[Key, Problem], found: Mapping[Key, list[Issue]], look: Look) -> dict[Key, float]:
+    def _ends(self, told: Mapping[Key, ToldIssue], found: Mapping[Key, list[Issue]], look: Look) -> dict[Key, float]:
         """Return when the end of each problem that seems to be over is due."""
         now, away = look.now, {member for code, member in found if code in AWAY}
         silent = {member for code, member in found if code == IssueCode.MEMBER_UNREACHABLE}
@@ -194,7 +195,7 @@ class Teller:
             seconds = RETURN_SECONDS if event.member in lost else BRIEF_SECONDS
         return self._waiting[event.id] + seconds
 
-    def _is_reminder_due(self, problem: Problem, look: Look) -> bool:
+    def _is_reminder_due(self, problem: ToldIssue, look: Look) -> bool:
         weeks_then = max(self.mark.at_ms - problem.since_ms, 0) // REMINDER_MS
         return (look.at_ms - problem.since_ms) // REMINDER_MS > weeks_then
 
@@ -204,7 +205,7 @@ class Teller:
         if all(RANK[event.severity] < level for event in events):
             return None
         shown = [e for e in events if RANK[e.severity] >= min(level, RANK[Severity.WARNING]) or e.kind == SWITCHOVER]
-        return Message(tuple(sorted(shown, key=_order)), issues.situation(look.status, look.me))
+        return Message(tuple(sorted(shown, key=_order)), issues.situation(look.status, look.me), problems(look.status))
 
 
 def _only_lacks_its_controller(key: Key, look: Look) -> bool:
@@ -230,14 +231,13 @@ def _order(event: Occurrence) -> tuple[bool, bool, int, bool]:
     return event.kind != FAILOVER, event.kind == Event.NOTIFY_FAILED, -RANK[event.severity], event.resolved
 
 
-# Tell that the quorum is lost, and that it is back. Every controller does this: there is no leader then.
+class QuorumScheduler:
+    """Tells that the quorum is lost, and that it is back. Every controller has one: there is no leader then.
 
-
-class QuorumTeller:
-    """Of the members that reach each other, the first by name tells. The same member tells the end."""
+    Of the members that reach each other, the first by name tells. The same member tells the end."""
 
     def __init__(self) -> None:
-        self.problem: Problem | None = None  # what has been told
+        self.problem: ToldIssue | None = None  # what has been told
         self._flaps = Flaps()
         self._lost_at: float | None = None
         self._back_at: float | None = None
@@ -252,7 +252,7 @@ class QuorumTeller:
         """Return the message that is due."""
         situation = issues.situation(look.status, look.me)
         event = self._back(look, situation) if look.status.quorum.ok else self._lost(look, situation)
-        return Message((event,), situation) if event else None
+        return Message((event,), situation, problems(look.status)) if event else None
 
     def _lost(self, look: Look, situation: Situation) -> Occurrence | None:
         status, self._back_at = look.status, None
@@ -267,14 +267,14 @@ class QuorumTeller:
                 patience = look.patience
             if look.now - since < patience:
                 return None
-            self.problem = Problem(*_KEY, look.wall_ms(since))
+            self.problem = ToldIssue(*_NO_QUORUM, look.wall_ms(since))
             self._basis = status.cluster, status.term, look.history[-1].index if look.history else 0
             self._writes = []
         elif situation.accepts_writes in (self._writes[-1], None) or len(self._writes) > UPDATES_MAX:
             return None
         basis = (*self._basis, len(self._writes), situation.accepts_writes)
         self._writes.append(situation.accepts_writes)
-        event = issues.begun(issues.by_key(status)[_KEY], status, self.problem.since_ms, basis=basis)
+        event = issues.begun(issues.by_key(status)[_NO_QUORUM], status, self.problem.since_ms, basis=basis)
         text = f"{event.text}. Without a quorum there is no failover."
         if missing:
             text += f" {look.me} does not reach {', '.join(missing)}."
@@ -291,8 +291,8 @@ class QuorumTeller:
             return None
         self._back_at = look.now if self._back_at is None else self._back_at
         resuming = 0.0 if situation.accepts_writes else issues.TRANSIENT_SECONDS
-        if look.now - self._back_at < max(resuming, self._flaps.quiet_seconds(_KEY, look.now)):
+        if look.now - self._back_at < max(resuming, self._flaps.quiet_seconds(_NO_QUORUM, look.now)):
             return None
         problem, self.problem = self.problem, None
-        self._flaps.ended(_KEY, look.now)
+        self._flaps.ended(_NO_QUORUM, look.now)
         return issues.ended(problem, look.status, look.wall_ms(self._back_at), basis=self._basis)

@@ -8,6 +8,8 @@ from typing import Final
 from raftctl.cluster.events import Severity
 from raftctl.cluster.maintenance import utc
 from raftctl.notifications.model import TEST, Message, Occurrence, Situation, make_id
+from raftctl.status.advice import Problem
+from raftctl.status.model import Issue
 
 TITLE_LENGTH_MAX: Final = 200
 LINE_LENGTH_MAX: Final = 500
@@ -25,17 +27,40 @@ def body(message: Message) -> str:
     """Say what has happened, how things stand, and what to do."""
     happened: list[str] = []
     to_do: list[str] = []
-    for number, event in enumerate(message.events):
-        line = _line(f"- {event.summary}: {event.text}" if event.text else f"- {event.summary}")
-        advice = [_line(f"To do ({event.member or 'cluster'}): {event.advice}")] if event.advice else []
+    lines = list(_lines(message))
+    for number, (line, advice) in enumerate(lines):
         if sum(map(len, (*happened, *to_do, line, *advice))) > EVENTS_LENGTH_MAX:
-            happened.append(f"- and {len(message.events) - number} more: see `raftctl status` and `raftctl history`")
+            happened.append(f"- and {len(lines) - number} more: see `raftctl status` and `raftctl history`")
             break
         happened.append(line)
         to_do += advice
     signature = f"{message.events[0].at}, from {message.situation.reported_by}, id {message.id}"
     now = [] if message.events[0].kind == TEST else [f"Now: {' '.join(_standing(message.situation))}"]
     return "\n".join([*happened, "", *now, *to_do, signature])
+
+
+def _lines(message: Message) -> Iterator[tuple[str, list[str]]]:
+    """Yield each line with its advice. The events of one problem stand together, and have its advice once."""
+
+    def told(event: Occurrence) -> str:
+        return _line(f"- {event.summary}: {event.text}" if event.text else f"- {event.summary}")
+
+    def to_do(members: str | None, advice: str) -> list[str]:
+        return [_line(f"To do ({members or 'cluster'}): {advice}")] if advice else []
+
+    lost = next((problem for problem in message.problems if len(problem.issues) > 1), Problem((), (), ""))
+    issues: dict[object, Issue] = {(issue.code, issue.member): issue for issue in lost.issues}
+    # Neither the end of an issue has advice, nor an entry of the history with the name of a code.
+    own = {issues[key]: one for one in message.events if one.advice and (key := (one.kind, one.member)) in issues}
+    for event in message.events:
+        if event not in own.values():
+            yield told(event), to_do(event.member, event.advice)
+        elif event is next(iter(own.values())):
+            for number, issue in enumerate(issues.values()):
+                if issue in own or not issue.code.critical:  # the scheduler decides when that is told
+                    line = told(own[issue]) if issue in own else _line(f"- {issue.code.entry.summary(issue.member)}")
+                    indent = "  " if issue in lost.consequences else ""
+                    yield indent + line, [] if number else to_do(lost.members, lost.advice)
 
 
 def trial(cluster: str, sender: str, at_ms: int) -> Message:

@@ -24,7 +24,7 @@ _NEVER: Final = float("inf")
 SETS_MAX: Final = 64  # each set takes some milliseconds, in the event loop of the leader
 
 
-def outlook(state: ClusterState, view: ClusterView) -> Outlook:
+def predict_tolerance(state: ClusterState, view: ClusterView) -> Outlook:
     """Return how many members may fail, whose loss would stop writes, and which transactions are at risk."""
     report = view.up(state, state.primary)
     primary = report.observation if report else None
@@ -46,8 +46,8 @@ def outlook(state: ClusterState, view: ClusterView) -> Outlook:
     )
 
 
-def outlook_of_answers(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
-    """Return the outlook from the members' own answers. A member that is not in `facts` counts as lost."""
+def tolerance_of_answers(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+    """Predict from the members' own answers. A member that is not in `facts` counts as lost."""
     members = {}
     for name, answer in facts.items():
         report = answer.report
@@ -59,7 +59,9 @@ def outlook_of_answers(state: ClusterState, facts: Mapping[str, MemberFacts], vo
                 long_ago |= answer.primary_long_ago
         earlier = _primary_earlier(state, facts)
         members[state.primary] = replace(members[state.primary], earlier=earlier, executed_long_ago=long_ago)
-    return outlook(state, ClusterView(members, listening_seconds=_NEVER, version_seconds=_NEVER, voters=voters))
+    return predict_tolerance(
+        state, ClusterView(members, listening_seconds=_NEVER, version_seconds=_NEVER, voters=voters)
+    )
 
 
 def _follows(state: ClusterState, answer: MemberFacts) -> bool:

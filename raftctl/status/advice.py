@@ -1,83 +1,20 @@
-"""What to do about each issue that `raftctl status` shows."""
+"""Turn the issues of a status into problems, and say what to do about each.
+
+The terminal, the page and the messages all show what `problems` returns."""
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Final
 
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import MemberRole
 from raftctl.planner.refusal import START_AFRESH
+from raftctl.status.catalogue import Loss, Topic, Wait
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 STILL_SECONDS: Final = 15.0
 _LOGS: Final = "see `raftctl logs {member}`"
-
-# "{member}" stands for the member's name. The advice is "" if the issue's own text says what to do.
-ADVICE: Final = {
-    IssueCode.MEMBER_UNREACHABLE: "if the controller does not answer at all, check that its host is up and "
-    f"raftctl-controller.service runs there; {_LOGS}. If the host or its Raft log is lost for good, run "
-    "`raftctl member remove {member}`",
-    IssueCode.NO_QUORUM: "start the missing hosts or their controllers. If they are permanently lost, see "
-    "`raftctl force-members --help`",
-    IssueCode.QUORUM_UNKNOWN: "",
-    IssueCode.NO_LEADER_CONTACT: "check the network between {member} and the other members",
-    IssueCode.NOT_A_MEMBER: "run `raftctl member add {member}`, or remove it from the inventory",
-    IssueCode.NOT_A_VOTER: "wait: it will vote as soon as it has caught up",
-    IssueCode.LEAVING: "wait, or run `raftctl member rejoin {member}` to keep it",
-    IssueCode.NOT_INITIALIZED: "",
-    IssueCode.CHANGE_UNDER_WAY: "wait some seconds; `raftctl history` shows the steps",
-    IssueCode.NO_PRIMARY: "wait some seconds. If there is still no primary, start the members that are down: "
-    "without them, raftctl cannot choose a primary",
-    IssueCode.PRIMARY_NOT_WRITABLE: "wait: raftctl repairs or replaces it. If it does not, see `raftctl explain`",
-    IssueCode.PRIMARY_UNREACHABLE: "check its host. If automatic failover is off, run `raftctl failover`. If "
-    "the host is permanently lost, see `raftctl force-members --help`",
-    IssueCode.TWO_WRITABLE: "wait some seconds: only one can commit, and the other becomes read-only. If it does not, "
-    "run SET GLOBAL super_read_only = ON there",
-    IssueCode.TWO_BRANCHES: "",
-    IssueCode.ACKS_SHORT: "start the missing replicas, and check the disks of the others. If they run but cannot "
-    "connect to {member}, run `raftctl failover`. To write without them, run `raftctl config set "
-    "durability_policy=available`",
-    IssueCode.SEMI_SYNC_OFF: f"wait: its controller turns it on again. If it does not, {_LOGS}",
-    IssueCode.MYSQLD_DOWN: f"if it does not start again by itself, {_LOGS}",
-    IssueCode.MYSQLD_UNRESPONSIVE: "check the load, the memory and the disk of its host",
-    IssueCode.DISK_STALLED: "check the disk, the RAID controller or the storage network of its host",
-    IssueCode.DISK_FULL: "free some space there: mysqld then continues by itself",
-    IssueCode.CONNECTIONS_USED_UP: "end idle sessions, or raise max_connections",
-    IssueCode.DATA_DAMAGED: "wait: raftctl rebuilds it once another member is the primary. Check the disk and memory "
-    "of its host",
-    IssueCode.MYSQLD_UNKNOWN: f"wait some seconds. If the problem remains, {_LOGS}",
-    IssueCode.FENCED: "wait: it returns by itself. If it does not, `raftctl member rejoin {member}` says why",
-    IssueCode.JOINING: "wait: it is catching up",
-    IssueCode.REBUILDING: "wait until all data is copied",
-    IssueCode.REPLICA_NOT_REPLICATING: f"if it does not connect again by itself, {_LOGS}, or rebuild it: "
-    "`raftctl member rebuild {member}`",
-    IssueCode.REPLICA_LAGGING: "look for long transactions, tables without a primary key, or a slow disk",
-    IssueCode.NOT_IN_SYNC_SET: "it returns when it has caught up. If it does not, `raftctl member rejoin {member}` "
-    "says why",
-    IssueCode.NOT_ACKNOWLEDGING: f"wait: its controller corrects this. If it does not, {_LOGS}",
-    IssueCode.ERRANT_TRANSACTIONS: "save any data that you need, then run `raftctl member rebuild {member}`",
-    IssueCode.UNFIT: "",
-    IssueCode.ACKNOWLEDGEMENTS_FORGOTTEN: "",
-    IssueCode.ROWS_MISSING: "",
-    IssueCode.DATA_NOT_REPLICATED: "",
-    IssueCode.DATA_KEPT: "",
-    IssueCode.PATH_FAILS: "",
-    IssueCode.WRITES_STALLED: "look at SHOW PROCESSLIST on {member}, and end what holds the writes up. Unless that is "
-    "a lock or a setting, raftctl replaces the primary after 20 s, if automatic failover is on",
-    IssueCode.WRITES_UNPROTECTED: "remove the option and restart mysqld on {member}. Then rebuild the replicas",
-    IssueCode.ACTION_FAILING: f"remove the cause of the error; {_LOGS}",
-    IssueCode.HELD_BACK: "if this lasts, remove the cause: the leader then continues by itself",
-    IssueCode.CERTIFICATE_EXPIRES: "",
-    IssueCode.MYSQLD_CERTIFICATE: "",
-    IssueCode.DURABILITY_LOWERED: "start the missing replicas: raftctl then restores the configured durability",
-    IssueCode.OUTSIDER_ACKNOWLEDGES: "on that server, turn rpl_semi_sync_replica_enabled off, also in its option "
-    "file, and restart its I/O thread",
-    IssueCode.PAUSED: "run `raftctl resume` when the work is done",
-    IssueCode.SINGLE_POINT_OF_FAILURE: "repair the members that this line names. `raftctl explain {member}` shows "
-    "the steps",
-    IssueCode.VIP_MISSING: "`raftctl doctor` names the fix. If the VIP would work on another member, run "
-    "`raftctl switchover`",
-    IssueCode.VIP_NOT_READY: "repair this before {member} becomes the primary: `raftctl doctor` names the fix",
-}
 
 # What to do instead of waiting, if nothing makes progress.
 AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
@@ -91,22 +28,125 @@ IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {m
 STILL: Final = "nothing has moved for {seconds:.0f} s, so do not wait: see `raftctl logs {member}`"
 HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
 
-_OF_THE_PRIMARY: Final = frozenset({IssueCode.NO_PRIMARY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.CHANGE_UNDER_WAY})
-_CATCHING_UP: Final = frozenset({IssueCode.JOINING, IssueCode.NOT_IN_SYNC_SET})
-# A member does not return by itself while it has one of these issues.
-_HINDERING: Final = frozenset(
-    {IssueCode.ERRANT_TRANSACTIONS, IssueCode.DISK_FULL, IssueCode.DISK_STALLED, IssueCode.NO_LEADER_CONTACT}
-)
+
+@dataclasses.dataclass(frozen=True)
+class Problem:
+    """One issue, or the members that are lost with all that follows from it. `advice` is "" if the text has it."""
+
+    causes: tuple[Issue, ...]
+    consequences: tuple[Issue, ...]
+    advice: str
+
+    @property
+    def issues(self) -> tuple[Issue, ...]:
+        return self.causes + self.consequences
+
+    @property
+    def is_critical(self) -> bool:
+        return any(issue.code.critical for issue in self.issues)
+
+    @property
+    def members(self) -> str:
+        return ", ".join(issue.member for issue in self.causes if issue.member)
+
+
+def problems(status: ClusterStatus) -> list[Problem]:
+    """Put each issue into exactly one problem. The critical ones come first, then the lost members."""
+    # A member that the leader still hears is not lost: only this machine does not reach it.
+    heard = {(IssueCode.MEMBER_UNREACHABLE, row.name) for row in status.members if row.leader_contact}
+    causes = tuple(one for one in status.issues if one.code.entry.revive and (one.code, one.member) not in heard)
+    found = [_lost_members(causes, status)] if causes and not status.unasked else []
+    others = [issue for issue in status.issues if not (found and issue in found[0].issues)]
+    found += [Problem((issue,), (), advice(issue, status)) for issue in others]
+    return sorted(found, key=lambda problem: not problem.is_critical)
+
+
+# --- lost members -----------------------------------------------------------------------------------
+
+
+def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
+    lost = {row.name: row for row in status.members if any(issue.member == row.name for issue in causes)}
+    losses = _losses(lost, status)
+    broken = {row.name for row in status.members if _has_own_fault(row, losses)}
+
+    def follows(issue: Issue) -> bool:
+        known = losses
+        if row := lost.get(issue.member or ""):
+            known = losses | {Loss.ITSELF} | (set() if row.raft.state else {Loss.ITS_CONTROLLER})
+        return issue.member not in broken and not known.isdisjoint(issue.code.entry.follows)
+
+    steps: dict[str, list[str]] = {}
+    for issue in causes:
+        steps.setdefault(issue.code.entry.revive, []).append(str(issue.member))
+    revive = "; ".join(f"on {' and '.join(names)}, {step}" for step, names in steps.items())
+    return Problem(causes, tuple(filter(follows, status.issues)), f"{revive}. {_way_out(lost, losses, status)}")
+
+
+def _lacks_mysqld(row: MemberRow) -> bool:
+    return row.mysql is not None and row.mysql.state in (None, MySQLState.DOWN, MySQLState.UNRESPONSIVE)
+
+
+def _losses(lost: dict[str, MemberRow], status: ClusterStatus) -> set[Loss]:
+    """Return what the absence of these members explains, even if all others were well."""
+    data = {row.name for row in status.members if row.role == MemberRole.DATA and row.vote != "none"}
+    dead = {name for name in data & lost.keys() if _lacks_mysqld(lost[name])}
+    silent = sum(row.raft.state is None and row.vote in (None, "voter") for row in lost.values())
+    spare_votes = status.quorum.voters - status.quorum.required - silent
+    spare_replicas = len(data - dead - {status.primary}) - (status.durability.required_acks or 0)
+    lacks_replica = bool(dead - {status.primary})
+    are_others_well = not any(
+        Topic.REPLICATION in issue.code.entry.topics and Loss.REDUNDANCY not in issue.code.entry.follows
+        for issue in status.issues
+        if issue.member not in lost
+    )
+    applies = {
+        Loss.QUORUM: spare_votes < 0,
+        Loss.PRIMARY: status.primary in dead if status.primary else any(lost[name].in_sync_set for name in dead),
+        Loss.REQUIRED_REPLICAS: lacks_replica and spare_replicas < 0,
+        Loss.SPARE_REPLICAS: lacks_replica and spare_replicas <= 0,
+        Loss.REDUNDANCY: (silent and not spare_votes) or (data & lost.keys() and are_others_well),
+    }
+    return {loss for loss, is_lost in applies.items() if is_lost}
+
+
+def _has_own_fault(row: MemberRow, losses: set[Loss]) -> bool:
+    """Whether a running mysqld has an error that would stay. Without a primary, every receiver has one."""
+    if row.mysql is None or _lacks_mysqld(row) or not row.mysql.error:
+        return False
+    return not (row.mysql.applier_running and Loss.PRIMARY in losses)
+
+
+def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatus) -> str:
+    """Name the one command that helps if the members do not come back."""
+    logs = f"If that does not help, {_LOGS.format(member=' '.join(lost))}"
+    if not any(row.raft.state for row in status.members):
+        return "The fault may also be on this machine: run `raftctl doctor`"
+    if Loss.QUORUM in losses:
+        return "If the majority is lost for good, see `raftctl force-members --help`"
+    if Loss.PRIMARY in losses:
+        return "If no failover follows, run `raftctl failover`" if status.primary else logs
+    if Loss.REQUIRED_REPLICAS in losses and any(issue.code is IssueCode.ACKS_SHORT for issue in status.issues):
+        return "To write with fewer copies until then, run `raftctl config set durability_policy=available`"
+    if row := next((row for row in lost.values() if row.raft.state is None), None):
+        remove = f"If {row.name} or its Raft log is lost for good, run `raftctl member remove {row.name}`"
+        return f"{logs}. {remove}" if row.via else remove  # its mysqld answers, so the host has logs to read
+    if status.primary and all(
+        row.mysql and row.mysql.state == MySQLState.DOWN and not row.in_sync_set for row in lost.values()
+    ):
+        return f"If it does not start, see its error log{START_AFRESH}"
+    return logs
+
+
+# --- one issue --------------------------------------------------------------------------------------
 
 
 def advice(issue: Issue, status: ClusterStatus) -> str:
     """Return what to do about the issue, or "" if `issue.text` has the advice already."""
-    quorum, usual = status.quorum, ADVICE.get(issue.code, "")
+    quorum, entry = status.quorum, issue.code.entry
     if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
-    is_patient = usual.startswith("wait") or issue.code in _CATCHING_UP
-    instead = is_patient and (_without_progress(issue, status) or _stands_still(issue, status))
-    return (instead or usual).format(member=issue.member or "")
+    instead = entry.waits_for and (_without_progress(issue, status) or _stands_still(issue, status))
+    return (instead or entry.advice).format(member=issue.member or "")
 
 
 def _stands_still(issue: Issue, status: ClusterStatus) -> str | None:
@@ -124,23 +164,19 @@ def _without_progress(issue: Issue, status: ClusterStatus) -> str | None:
         return AWAY
     if status.quorum.reachable < status.quorum.required and not status.unasked:
         return WITHOUT_QUORUM
+    waits_for = issue.code.entry.waits_for
     awaits_primary = issue.code is IssueCode.FENCED and status.primary is None
-    if issue.code in _OF_THE_PRIMARY or issue.code is IssueCode.LEAVING or awaits_primary:
+    if waits_for is Wait.LEADER or awaits_primary:
         return HELD if any(other.code is IssueCode.HELD_BACK for other in status.issues) else None
-    if row is None or row.mysql is None or issue.code is IssueCode.NOT_A_VOTER:
+    if row is None or row.mysql is None or waits_for is Wait.RAFT_LOG:
         return None
-    if hindrances := [other.code for other in status.issues if other.member == row.name and other.code in _HINDERING]:
+    if hindrances := [one.code for one in status.issues if one.member == row.name and one.code.entry.blocks_return]:
         return f"it cannot return before you have solved: {', '.join(hindrances)}"
     if row.mysql.state == MySQLState.DOWN:
         is_replaceable = status.primary not in (None, row.name) and not row.in_sync_set
         return f"start its mysqld. If it does not start, {_LOGS}{START_AFRESH if is_replaceable else ''}"
     if row.mysql.error:
         return FAILING_PRIMARY if row.name == status.primary else FAILING
-    return IDLE if issue.code in _CATCHING_UP and not _receives(row, status) else None
-
-
-def _receives(row: MemberRow, status: ClusterStatus) -> bool:
-    """Whether the member gets data now. A new primary applies what it has received."""
-    mysql = row.mysql
-    is_fed = mysql is not None and (mysql.replicating_from is not None or mysql.state == MySQLState.REBUILDING)
-    return is_fed or row.name == status.primary
+    is_fed = row.mysql.replicating_from is not None or row.mysql.state == MySQLState.REBUILDING
+    # A new primary applies what it has received.
+    return IDLE if waits_for is Wait.REPLICATION and not is_fed and row.name != status.primary else None

@@ -6,30 +6,17 @@ A member's fields come from its own answer, and are None if the member did not a
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState, Outlook
+from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.maintenance import NO_END, utc
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
-from raftctl.status.issues import (
-    APPLIER_STOPPED,
-    NOT_ASKED,
-    data_issues,
-    find_issues,
-    find_outsiders,
-    fitness_issues,
-    forgetting_issues,
-    notices,
-    outsider_issues,
-    path_issues,
-    vip_issues,
-    vip_row,
-)
+from raftctl.status.evidence import Answer, Evidence, gather_evidence
+from raftctl.status.issues import find_issues, single_points, vip_reports
 from raftctl.status.model import (
     MULTI_PRIMARY,
     SINGLE_PRIMARY,
@@ -42,62 +29,27 @@ from raftctl.status.model import (
     IssueCode,
     MemberRow,
     MySQLRow,
+    Notice,
+    Outsider,
     PauseInfo,
-    Quorum,
     RaftRow,
+    VipRow,
 )
 
-
-class DirectAnswer(msgspec.Struct, frozen=True):
-    """The answer of a mysqld whose controller did not answer.
-
-    `error` is the controller's error."""
-
-    mysql: MySQLFacts
-    error: str
-
-
-Answer = MemberFacts | DirectAnswer | str  # str: one line that says why nothing answered
-# `planner.fault_tolerance.outlook_of_answers`, which this package must not import
 Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], Outlook]
 
-# In these states the last observation is no longer valid.
-_UNSEEN = frozenset({MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UNKNOWN})
 
+def _ask_planner(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+    from raftctl.planner import fault_tolerance  # slow to import, and a healthy cluster does not need it
 
-@dataclasses.dataclass(frozen=True)
-class Evidence:
-    """The members' answers, and what follows from them: state, leader and quorum."""
-
-    members: Mapping[str, Member]
-    answers: Mapping[str, Answer]
-    facts: Mapping[str, MemberFacts]
-    newest: MemberFacts | None
-    leader: str | None
-    term: int | None
-    quorum: Quorum
-
-    @property
-    def state(self) -> ClusterState | None:
-        return self.newest.state if self.newest else None
-
-    def observation(self, name: str) -> MySQLObservation | None:
-        """Return the last observation of a mysqld that still answers, else None."""
-        mysql = self.mysql(name)
-        return mysql.observation if mysql is not None and mysql.state not in _UNSEEN else None
-
-    def mysql(self, name: str) -> MySQLFacts | None:
-        answer = self.answers.get(name)
-        if isinstance(answer, MemberFacts):
-            return answer.report.mysql
-        return answer.mysql if isinstance(answer, DirectAnswer) else None
+    return fault_tolerance.tolerance_of_answers(state, facts, voters)
 
 
 def build_status(
     *,
     members: Mapping[str, Member],
     answers: Mapping[str, Answer],
-    foresee: Foresee,
+    foresee: Foresee = _ask_planner,
     now_via: Mapping[str, str] | None = None,
     cluster: str = "",
 ) -> ClusterStatus:
@@ -112,15 +64,10 @@ def build_status(
     evidence = gather_evidence(members, answers)
     state = evidence.state
     rows = tuple(_member_row(evidence, name, now_via or {}) for name in sorted(evidence.members))
-    found = find_issues(state, rows, evidence.quorum, _errors(evidence), _heard(evidence))
-    outsiders = find_outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
-    found += (*vip_issues(state, evidence.facts), *data_issues(state, evidence.facts))
-    found = tuple(sorted((*found, *path_issues(state, evidence.facts)), key=lambda issue: not issue.code.critical))
-    issues = _two_branches(evidence) + found + tuple(fitness_issues(evidence.facts))
-    issues += tuple(forgetting_issues(state, evidence.facts))
-    issues += outsider_issues(state, outsiders) + _failing_actions(evidence) + _held_back(evidence)
-    outlook = _outlook(evidence, foresee, is_calm=not issues)
-    issues += _single_points(outlook, issues)
+    readers = _outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
+    issues = find_issues(evidence, rows, readers)
+    tolerance = _tolerance(evidence, foresee, is_calm=not issues)
+    issues += single_points(tolerance.single_points, issues)
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -137,53 +84,15 @@ def build_status(
         issues=issues,
         members=rows,
         pause=_pause(state),
-        failures_tolerated=outlook.failures_tolerated,
-        at_risk=_at_risk(evidence, outlook),
+        failures_tolerated=tolerance.failures_tolerated,
+        at_risk=_at_risk(evidence, tolerance),
         cluster_version=state.cluster_version if state else None,
-        outsiders=outsiders,
-        notices=notices(evidence.facts),
+        outsiders=readers,
+        notices=_notices(evidence.facts),
         failover_automatic=state.settings.failover_automatic if state else None,
         group_mode=_group_mode(evidence),
-        vip=vip_row(state, evidence.facts),
+        vip=_vip_row(evidence),
     )
-
-
-def _line(state: ClusterState) -> tuple[int, str]:
-    return state.incarnation, state.branch
-
-
-def _two_branches(evidence: Evidence) -> tuple[Issue, ...]:
-    """Report an issue if `force-members` was run on several sides of a network partition."""
-    if evidence.state is None:
-        return ()
-    branches: dict[str, list[str]] = {}
-    for name, facts in sorted(evidence.facts.items()):
-        if facts.state.incarnation == evidence.state.incarnation and facts.state.branch:
-            branches.setdefault(facts.state.branch, []).append(name)
-    if len(branches) < 2:
-        return ()
-    sides = "; ".join(f"{', '.join(names)} in branch {branch}" for branch, names in branches.items())
-    text = (
-        f"separate runs of `force-members` have split the cluster: {sides}. Each side might accept writes. "
-        "Choose one side, and run `raftctl force-members NAME... --fence` with the names of its members"
-    )
-    return (Issue(IssueCode.TWO_BRANCHES, None, text),)
-
-
-def _failing_actions(evidence: Evidence) -> tuple[Issue, ...]:
-    """Report what the controller of a working primary tries in vain. In other states, another issue has the error."""
-    found = {name: evidence.mysql(name) for name in sorted(evidence.facts)}
-    return tuple(
-        Issue(IssueCode.ACTION_FAILING, name, f"the controller does not succeed: {mysql.error}")
-        for name, mysql in found.items()
-        if mysql is not None and mysql.state is MySQLState.PRIMARY and mysql.keeps_failing
-    )
-
-
-def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
-    leader = evidence.facts.get(evidence.leader or "")
-    texts = leader.held_back if leader is not None else ()
-    return tuple(Issue(IssueCode.HELD_BACK, None, f"a failover or another change must wait: {text}") for text in texts)
 
 
 def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
@@ -198,67 +107,6 @@ def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
     return Health.DEGRADED if issues else Health.OK
 
 
-def gather_evidence(members: Mapping[str, Member], answers: Mapping[str, Answer]) -> Evidence:
-    """Find the newest cluster state, the leader and the quorum in the members' answers."""
-    facts = {name: answer for name, answer in answers.items() if isinstance(answer, MemberFacts)}
-    newest = max(facts.values(), key=lambda f: (f.state.incarnation, f.raft.term, f.raft.applied_index), default=None)
-    state = newest.state if newest else None
-    everyone = {**members, **(state.members if state else {})}
-    configured = newest.raft.voters if newest else ()
-    voters = frozenset(configured or (state.members if state and state.members else members))
-    # Members of an earlier incarnation or another branch do not count: `force-members` excluded them.
-    peers = {n: f for n, f in facts.items() if newest and _line(f.state) == _line(newest.state)}
-    leader, live = _find_leader(peers, voters)
-    heard = set(facts) & voters
-    if leader is not None and live:
-        heard |= {leader, *(peers[leader].connected if leader in peers else ())} & voters
-    required = len(voters) // 2 + 1
-    return Evidence(
-        members=everyone,
-        answers=answers,
-        facts=facts,
-        newest=newest,
-        leader=leader,
-        term=max((f.raft.term for f in peers.values()), default=None),
-        quorum=Quorum(
-            voters=len(voters),
-            required=required,
-            reachable=len(heard),
-            ok=live and len(heard) >= required,
-        ),
-    )
-
-
-def _find_leader(peers: Mapping[str, MemberFacts], voters: frozenset[str]) -> tuple[str | None, bool]:
-    """Return the leader of the highest term, and whether it has contact with a majority.
-
-    Use the leader's own answer. If the leader did not answer, count the followers that name it as their leader."""
-    term = max((f.raft.term for f in peers.values()), default=0)
-    current = {name: f for name, f in peers.items() if f.raft.term == term}
-    for name, facts in current.items():
-        if facts.raft.state == "leader":
-            age = facts.quorum_contact_seconds
-            return name, age is not None and age < contact_limit(facts.state)
-    named = {f.raft.leader for f in current.values() if f.raft.leader}
-    if len(named) != 1:
-        return None, False
-    (leader,) = named
-    followers = {name for name, f in current.items() if hears_leader(f)} & voters
-    return leader, len({leader, *followers} & voters) >= len(voters) // 2 + 1
-
-
-def contact_limit(state: ClusterState) -> float:
-    """A controller counts as disconnected after this many seconds without contact."""
-    return 2 * state.settings.election_timeout
-
-
-def hears_leader(facts: MemberFacts) -> bool:
-    """Whether the member is a Raft follower that is in contact with a leader.
-
-    It is enough that the follower names a leader. Without contact, it would forget the leader after a timeout."""
-    return facts.raft.state == "follower" and bool(facts.raft.leader)
-
-
 # --- one member -------------------------------------------------------------------------------------
 
 
@@ -270,13 +118,15 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> Me
         role=member.role,
         address=member.raft,
         api=member.api,
-        via=None if isinstance(answer, str) else now_via.get(name, usual_way),
+        via=now_via.get(name, usual_way) if name in evidence.facts or evidence.mysql(name) else None,
         raft=RaftRow(),
         mysql=None if member.role is MemberRole.WITNESS else _mysql_row(evidence, name, member),
         in_sync_set=name in state.sync_set if state else None,
         vote=_vote(evidence, name),
         zone=member.zone,
         priority=member.priority,
+        controller_error=evidence.controller_error(name),
+        leader_contact=name in evidence.heard if state else None,
     )
     if drain := state.drains.get(name) if state else None:
         until = utc(drain.until_ms) if drain.until_ms else NO_END
@@ -331,7 +181,7 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
         gtid_executed=str(seen.gtid_executed),
         gtid_received=str(seen.gtid_received),
     )
-    return row if mysql.state in _UNSEEN else _living_row(evidence, name, row, seen)
+    return row if evidence.observation(name) is None else _living_row(evidence, name, row, seen)
 
 
 def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObservation) -> MySQLRow:
@@ -341,6 +191,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         connections_max=seen.connections_max or None,
         restart_pending=seen.restart_pending,
         error=row.error or _group_error(seen),
+        applier_running=False if _group_error(seen) else None,
     )
     primary = evidence.state.primary if evidence.state else ""
     if seen.group is not None and seen.group.members:
@@ -366,6 +217,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         lag_seconds=lag,
         delay_seconds=seen.by_hand.delay_seconds or None,
         error=row.error or _channel_error(seen),
+        applier_running=channel.applier_running and not channel.applier_error if channel else row.applier_running,
         gtid_gap=(ahead.gtid_executed - seen.gtid_executed).count() if ahead else None,
         receive_gap=(ahead.gtid_executed - seen.holds).count() if ahead else None,
     )
@@ -419,31 +271,13 @@ def _channel_error(seen: MySQLObservation) -> str | None:
     if channel.applier_error:
         return f"applier: {channel.applier_error}"
     if not channel.applier_running:
-        return APPLIER_STOPPED
+        return "the applier is stopped"
     # Keep only REASON from MySQL's "Error reconnecting to source 'u@h:p'. This was attempt 1/9, ... Message: REASON".
     message = channel.receiver_error.rpartition(" Message: ")[2]
     return f"receiver: {message}" if message else None
 
 
 # --- whole cluster ----------------------------------------------------------------------------------
-
-
-def _errors(evidence: Evidence) -> dict[str, str]:
-    """Return the error message for each member whose controller did not answer."""
-    errors = {}
-    for name in evidence.members:
-        answer = evidence.answers.get(name, NOT_ASKED)
-        if not isinstance(answer, MemberFacts):
-            errors[name] = answer.error if isinstance(answer, DirectAnswer) else answer
-    return errors
-
-
-def _heard(evidence: Evidence) -> frozenset[str]:
-    """Return the leader and the members that are in contact with it, in either direction."""
-    leader = evidence.facts.get(evidence.leader or "")
-    followers = {name for name, facts in evidence.facts.items() if hears_leader(facts)}
-    connected = leader.connected if leader is not None and evidence.quorum.ok else ()
-    return frozenset(followers | {*connected, evidence.leader or ""})
 
 
 def _durability(state: ClusterState | None) -> Durability:
@@ -465,7 +299,7 @@ def _pause(state: ClusterState | None) -> PauseInfo | None:
     return PauseInfo(pause.reason, pause.by, pause.at_ms, until=utc(pause.until_ms) if pause.until_ms else None)
 
 
-def _outlook(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:
+def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:
     """Return what the planner expects of the next faults.
 
     The leader's answer has that already, but it may be a moment old. So it counts only if all is well."""
@@ -476,8 +310,8 @@ def _outlook(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:
     if is_calm and told is not None and told.failures_tolerated and told.transactions_at_risk == 0:
         return told
     # The leader can use only members that it hears. Without a leader, it remains open who will hear whom.
-    heard = _heard(evidence) if evidence.quorum.ok else evidence.facts.keys()
-    usable = {n: f for n, f in evidence.facts.items() if n in heard and _line(f.state) == _line(state)}
+    heard = evidence.heard if evidence.quorum.ok else evidence.facts.keys()
+    usable = {n: f for n, f in evidence.peers.items() if n in heard}
     found = foresee(state, usable, evidence.newest.raft.voters)
     if not evidence.quorum.ok:
         return Outlook(transactions_at_risk=found.transactions_at_risk)
@@ -487,20 +321,11 @@ def _outlook(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:
     return found
 
 
-def _single_points(outlook: Outlook, others: tuple[Issue, ...]) -> tuple[Issue, ...]:
-    if any(issue.code.critical for issue in others):
-        return ()  # the present trouble comes first
-    return tuple(
-        Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
-        for name, cause in outlook.single_points.items()
-    )
-
-
-def _at_risk(evidence: Evidence, outlook: Outlook) -> AtRisk:
+def _at_risk(evidence: Evidence, tolerance: Outlook) -> AtRisk:
     primary = evidence.observation(evidence.state.primary) if evidence.state else None
     if primary is None:
         return AtRisk()
-    return AtRisk(transactions=outlook.transactions_at_risk, waiting_commits=primary.semi_sync.wait_sessions)
+    return AtRisk(transactions=tolerance.transactions_at_risk, waiting_commits=primary.semi_sync.wait_sessions)
 
 
 def _group_mode(evidence: Evidence) -> str | None:
@@ -513,3 +338,30 @@ def _group_mode(evidence: Evidence) -> str | None:
         mode = primary.group.settings.get("single_primary_mode", "ON" if is_single else "OFF")
         is_single = mode == "ON" and not primary.group.has_several_primaries
     return SINGLE_PRIMARY if is_single else MULTI_PRIMARY
+
+
+def _notices(facts: Mapping[str, MemberFacts]) -> tuple[Notice, ...]:
+    """Return the violated rows that leave the cluster healthy. Members with the same text share one notice."""
+    members: dict[tuple[str, str], list[str]] = {}
+    for name, one in sorted(facts.items()):
+        for violated in one.report.fitness.violations:
+            members.setdefault((violated.name, violated.text), []).append(name)
+    return tuple(Notice(row, tuple(names), text) for (row, text), names in members.items())
+
+
+def _outsiders(observations: Mapping[str, MySQLObservation | None]) -> tuple[Outsider, ...]:
+    """`observations` has every member with a mysqld; None if that does not answer."""
+    uuids = {name: seen.server_uuid if seen else None for name, seen in observations.items()}
+    return tuple(
+        Outsider(name, reader.address, reader.user, reader.server_id, reader.acknowledges)
+        for name, seen in sorted(observations.items())
+        for reader in outsiders(seen.readers if seen else (), uuids)
+    )
+
+
+def _vip_row(evidence: Evidence) -> VipRow | None:
+    state = evidence.state
+    if state is None or not state.settings.vip_address:
+        return None
+    holders = [name for name, report in vip_reports(state, evidence.facts).items() if report.is_held]
+    return VipRow(state.settings.vip_address, state.primary if state.primary in holders else next(iter(holders), None))

@@ -14,21 +14,18 @@ from raftctl.cluster.facts import (
     PathFailure,
     VipReport,
 )
-from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import utc
-from raftctl.cluster.observation import MySQLObservation, outsiders
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner.rehearsal import describe_path
-from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Notice, Outsider, Quorum, VipRow
+from raftctl.status.evidence import DirectAnswer, Evidence
+from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
 
 LAG_WARNING_SECONDS = 10.0
 CERTIFICATE_WARNING_DAYS = 90.0
 FULL_DISK_WAIT_SECONDS = 1.0  # commits that wait so long while a replica's disk is full will not end by themselves
-NOT_ASKED = "it was not asked"  # the error text for a controller that was not asked
-APPLIER_STOPPED = "the applier is stopped"
 
-_BY_STATE = {
+_BY_STATE: dict[str | None, tuple[IssueCode, str]] = {
     MySQLState.DOWN: (IssueCode.MYSQLD_DOWN, "mysqld is not running"),
     MySQLState.UNRESPONSIVE: (IssueCode.MYSQLD_UNRESPONSIVE, "mysqld does not answer in time"),
     MySQLState.UNKNOWN: (IssueCode.MYSQLD_UNKNOWN, "mysqld was not checked yet"),
@@ -38,40 +35,46 @@ _BY_STATE = {
 }
 
 
-def find_issues(
-    state: ClusterState | None,
-    rows: tuple[MemberRow, ...],
-    quorum: Quorum,
-    errors: Mapping[str, str],
-    heard: frozenset[str],
-) -> tuple[Issue, ...]:
-    """Return all issues, with the critical issues first.
-
-    `errors`: why some controllers did not answer. `heard`: the members in contact with the leader."""
+def find_issues(evidence: Evidence, rows: tuple[MemberRow, ...], outsiders: tuple[Outsider, ...]) -> tuple[Issue, ...]:
+    """Return all issues but the single points of failure, with the critical issues first."""
+    state, facts = evidence.state, evidence.facts
+    # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
+    is_known = state and (evidence.quorum.ok or state.phase is not Phase.UNINITIALIZED)
     found = [
-        *_quorum_issues(rows, quorum, errors, heard),
+        *_two_branches(evidence),
+        *_quorum_issues(evidence, rows),
         *_writable_issues(rows),
         *_authority_issue(rows),
-        # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
-        *(
-            _cluster_issues(state, rows, heard)
-            if state and (quorum.ok or state.phase is not Phase.UNINITIALIZED)
-            else ()
-        ),
-        *(issue for row in rows for issue in _member_issues(state, row)),
+        *(_cluster_issues(state, rows, evidence.heard) if state and is_known else ()),
+        *(issue for row in rows for issue in _member_issues(evidence, row)),
+        *_vip_issues(state, facts),
+        *_data_issues(state, facts),
+        *_path_issues(state, facts),
+        *_fitness_issues(facts),
+        *_forgetting_issues(state, facts),
+        *_outsider_issues(state, outsiders),
+        *_failing_actions(evidence),
+        *_held_back(evidence),
     ]
     return tuple(sorted(found, key=lambda issue: not issue.code.critical))
 
 
-def _quorum_issues(
-    rows: tuple[MemberRow, ...], quorum: Quorum, errors: Mapping[str, str], heard: frozenset[str]
-) -> Iterator[Issue]:
-    if rows and all(errors.get(row.name, "").startswith(NOT_ASKED) for row in rows):
+def contact_remark(row: MemberRow) -> str:
+    """Return the end of a text about a controller that gave no answer."""
+    return f". Another controller still reports contact with {row.name}" if row.leader_contact else ""
+
+
+def _quorum_issues(evidence: Evidence, rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
+    quorum = evidence.quorum
+    of_mysql = {
+        name: f"MySQL gives no status: {answer.mysql}"
+        for name, answer in sorted(evidence.answers.items())
+        if isinstance(answer, DirectAnswer) and isinstance(answer.mysql, str)
+    }
+    if rows and not evidence.facts and all(row.controller_error is None for row in rows):
         text = "no controller was asked, only MySQL: omit `--via direct` to see the quorum and the primary"
         yield Issue(IssueCode.QUORUM_UNKNOWN, None, text)
-        for row in rows:
-            if failed := errors[row.name].removeprefix(NOT_ASKED).removeprefix(". "):
-                yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, failed)
+        yield from (Issue(IssueCode.MEMBER_UNREACHABLE, name, text) for name, text in of_mysql.items())
         return
     if not quorum.ok:
         what = f"{quorum.reachable} of {quorum.voters} voters answer, {quorum.required} are required"
@@ -79,11 +82,11 @@ def _quorum_issues(
             what = f"{quorum.reachable} of {quorum.voters} voters answer, but no leader has contact with a majority"
         yield Issue(IssueCode.NO_QUORUM, None, what)
     for row in rows:
-        if row.name in errors:
-            also = f". Another controller still reports contact with {row.name}" if row.name in heard else ""
-            text = f"the controller gives no status: {errors[row.name]}{also}"
+        if row.name not in evidence.facts:
+            why = ". ".join(filter(None, [row.controller_error, of_mysql.get(row.name)])) or "it was not asked"
+            text = f"the controller gives no status: {why}{contact_remark(row)}"
             yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, text)
-        elif quorum.ok and row.name not in heard:
+        elif quorum.ok and not row.leader_contact:
             yield Issue(IssueCode.NO_LEADER_CONTACT, row.name, "the controller has no contact with the leader")
 
 
@@ -171,7 +174,8 @@ def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...]) -
         yield Issue(IssueCode.ACKS_SHORT, primary, text)
 
 
-def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue]:
+def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
+    state = evidence.state
     if state and state.members and row.name not in state.members:
         yield Issue(IssueCode.NOT_A_MEMBER, row.name, "in the inventory, but not in the cluster")
         return
@@ -193,13 +197,18 @@ def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue
             "verifying the server. Renew the certificate and run ALTER INSTANCE RELOAD TLS"
         )
         yield Issue(IssueCode.MYSQLD_CERTIFICATE, row.name, text)
-    mysql = row.mysql
-    if mysql is None or mysql.state is None:
-        if state and _should_be_in_sync_set(state, row):
-            yield _not_in_sync_set(row)
-        return
+    if (mysql := row.mysql) is not None:
+        yield from _mysqld_issues(row, mysql)
+        if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
+            yield from _replica_issues(state, row, mysql, is_held=_is_held_for_drain(evidence, row))
+    if state and state.phase is not Phase.UNINITIALIZED and row.role == MemberRole.DATA and not row.in_sync_set:
+        text = "not in the sync set: it cannot acknowledge writes or become the primary"
+        yield Issue(IssueCode.NOT_IN_SYNC_SET, row.name, text)
+
+
+def _mysqld_issues(row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
     if mysql.state in _BY_STATE:
-        code, text = _BY_STATE[MySQLState(mysql.state)]
+        code, text = _BY_STATE[mysql.state]
         error = mysql.error or ""
         is_told = error.rpartition(": ")[2] in (row.note or "")  # the controller's note often includes the error
         why = "; ".join(filter(None, [row.note, "" if is_told else error]))
@@ -218,14 +227,17 @@ def _member_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue
         count = GTIDSet.parse(mysql.errant).count()
         text = f"has {count} transaction{'' if count == 1 else 's'} that the primary lacks: {mysql.errant}"
         yield Issue(IssueCode.ERRANT_TRANSACTIONS, row.name, text)
-    if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
-        yield from _replica_issues(state, row, mysql)
-    if state and _should_be_in_sync_set(state, row):
-        yield _not_in_sync_set(row)
 
 
-def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
-    is_held = row.drained_until is not None and mysql.error == APPLIER_STOPPED
+def _is_held_for_drain(evidence: Evidence, row: MemberRow) -> bool:
+    """Whether the member is drained, and its applier is stopped without any error."""
+    mysql, seen = evidence.mysql(row.name), evidence.observation(row.name)
+    if row.drained_until is None or mysql is None or seen is None or seen.channel is None:
+        return False
+    return not (seen.channel.applier_running or seen.channel.applier_error or mysql.error)
+
+
+def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow, *, is_held: bool) -> Iterator[Issue]:
     if mysql.replicating_from is None or (mysql.error and not is_held):
         text = f"replication does not work: {mysql.error}" if mysql.error else "replication is not connected"
         yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
@@ -239,25 +251,12 @@ def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Ite
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text)
 
 
-def _should_be_in_sync_set(state: ClusterState, row: MemberRow) -> bool:
-    settled = state.phase is not Phase.UNINITIALIZED
-    return settled and row.role == MemberRole.DATA and not row.in_sync_set
+# --- what the controllers report ----------------------------------------------------------------------
 
 
-def _not_in_sync_set(row: MemberRow) -> Issue:
-    text = "not in the sync set: it cannot acknowledge writes or become the primary"
-    return Issue(IssueCode.NOT_IN_SYNC_SET, row.name, text)
-
-
-# What `status` says about members that a failover cannot rely on, as their controllers report it.
-
-
-def _verdicts(facts: Mapping[str, MemberFacts]) -> dict[str, Fitness]:
-    return {name: one.report.fitness for name, one in sorted(facts.items())}
-
-
-def fitness_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
-    for name, fitness in _verdicts(facts).items():
+def _fitness_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+    for name, one in sorted(facts.items()):
+        fitness = one.report.fitness
         if fitness.unfit:
             yield Issue(IssueCode.UNFIT, name, f"neither acknowledges nor is promoted: {fitness.unfit}")
         if fitness.missing_rows:
@@ -266,7 +265,7 @@ def fitness_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
             yield Issue(IssueCode.WRITES_UNPROTECTED, name, fitness.unprotected)
 
 
-def forgetting_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+def _forgetting_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
     """Name the members of the sync set whose word does not count in a failover (rules R13, R16)."""
     if state is None or state.is_async:
         return
@@ -281,7 +280,7 @@ def forgetting_issues(state: ClusterState | None, facts: Mapping[str, MemberFact
             yield Issue(IssueCode.ACKNOWLEDGEMENTS_FORGOTTEN, name, text)
 
 
-def data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+def _data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
     """Name writes that do not finish, and data that only one place has (rules R15, R16, R18)."""
     for name, one in sorted(facts.items()):
         for kept in one.kept:
@@ -305,7 +304,7 @@ def data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) ->
         yield Issue(IssueCode.DATA_NOT_REPLICATED, state.primary, text)
 
 
-def path_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+def _path_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
     """Name the rehearsals that fail, for the member that could not be followed (rule R17)."""
     for member, one in sorted(facts.items()):
         for source, failure in sorted(one.report.failed_paths.items()):
@@ -328,26 +327,7 @@ def _fix_for_path(state: ClusterState, follower: MemberReport, source: MemberRep
     return f"{rotate}If this lasts, run {first}`raftctl member rebuild {faulty}`"
 
 
-def notices(facts: Mapping[str, MemberFacts]) -> tuple[Notice, ...]:
-    """Return the violated rows that leave the cluster healthy. Members with the same text share one notice."""
-    members: dict[tuple[str, str], list[str]] = {}
-    for name, fitness in _verdicts(facts).items():
-        for violated in fitness.violations:
-            members.setdefault((violated.name, violated.text), []).append(name)
-    return tuple(Notice(row, tuple(names), text) for (row, text), names in members.items())
-
-
-def find_outsiders(observations: Mapping[str, MySQLObservation | None]) -> tuple[Outsider, ...]:
-    """`observations` has every member with a mysqld; None if that does not answer."""
-    uuids = {name: seen.server_uuid if seen else None for name, seen in observations.items()}
-    return tuple(
-        Outsider(name, reader.address, reader.user, reader.server_id, reader.acknowledges)
-        for name, seen in sorted(observations.items())
-        for reader in outsiders(seen.readers if seen else (), uuids)
-    )
-
-
-def outsider_issues(state: ClusterState | None, found: tuple[Outsider, ...]) -> tuple[Issue, ...]:
+def _outsider_issues(state: ClusterState | None, found: tuple[Outsider, ...]) -> tuple[Issue, ...]:
     """Only an outsider that acknowledges is a problem. On a replica too: that may become the primary."""
     if state is None or state.engine is Engine.GROUP or state.is_async:
         return ()
@@ -359,21 +339,11 @@ def outsider_issues(state: ClusterState | None, found: tuple[Outsider, ...]) -> 
     )
 
 
-# The virtual IP in `status`: who holds it, and what keeps it from working.
-
-
-def vip_row(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> VipRow | None:
-    if state is None or not state.settings.vip_address:
-        return None
-    holders = [name for name, report in _reports(state, facts).items() if report.is_held]
-    return VipRow(state.settings.vip_address, state.primary if state.primary in holders else next(iter(holders), None))
-
-
-def vip_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+def _vip_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
     """A primary that is not writable has another issue, and a silent controller too."""
     if state is None or not (address := state.settings.vip_address):
         return
-    reports = _reports(state, facts)
+    reports = vip_reports(state, facts)
     for name in sorted(facts.keys() & state.members.keys()):
         mysql, report = facts[name].report.mysql, reports.get(name, VipReport(address))
         is_open = mysql is not None and mysql.state is MySQLState.PRIMARY
@@ -384,6 +354,49 @@ def vip_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> 
             yield Issue(IssueCode.VIP_NOT_READY, name, f"the VIP {address} would not work here: {report.problem}")
 
 
-def _reports(state: ClusterState, facts: Mapping[str, MemberFacts]) -> dict[str, VipReport]:
+def vip_reports(state: ClusterState, facts: Mapping[str, MemberFacts]) -> dict[str, VipReport]:
     told = {name: facts[name].report.vip for name in sorted(facts)}
     return {name: report for name, report in told.items() if report and report.address == state.settings.vip_address}
+
+
+def _two_branches(evidence: Evidence) -> tuple[Issue, ...]:
+    """Report an issue if `force-members` was run on several sides of a network partition."""
+    if evidence.state is None:
+        return ()
+    branches: dict[str, list[str]] = {}
+    for name, facts in sorted(evidence.facts.items()):
+        if facts.state.incarnation == evidence.state.incarnation and facts.state.branch:
+            branches.setdefault(facts.state.branch, []).append(name)
+    if len(branches) < 2:
+        return ()
+    sides = "; ".join(f"{', '.join(names)} in branch {branch}" for branch, names in branches.items())
+    text = (
+        f"separate runs of `force-members` have split the cluster: {sides}. Each side might accept writes. "
+        "Choose one side, and run `raftctl force-members NAME... --fence` with the names of its members"
+    )
+    return (Issue(IssueCode.TWO_BRANCHES, None, text),)
+
+
+def _failing_actions(evidence: Evidence) -> tuple[Issue, ...]:
+    """Report what the controller of a working primary tries in vain. In other states, another issue has the error."""
+    found = {name: evidence.mysql(name) for name in sorted(evidence.facts)}
+    return tuple(
+        Issue(IssueCode.ACTION_FAILING, name, f"the controller does not succeed: {mysql.error}")
+        for name, mysql in found.items()
+        if mysql is not None and mysql.state is MySQLState.PRIMARY and mysql.keeps_failing
+    )
+
+
+def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
+    leader = evidence.facts.get(evidence.leader or "")
+    texts = leader.held_back if leader is not None else ()
+    return tuple(Issue(IssueCode.HELD_BACK, None, f"a failover or another change must wait: {text}") for text in texts)
+
+
+def single_points(causes: Mapping[str, str], others: tuple[Issue, ...]) -> tuple[Issue, ...]:
+    if any(issue.code.critical for issue in others):
+        return ()  # the present trouble comes first
+    return tuple(
+        Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
+        for name, cause in causes.items()
+    )

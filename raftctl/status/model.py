@@ -11,6 +11,7 @@ import msgspec
 
 from raftctl.cluster.facts import Kept
 from raftctl.cluster.observation import reader_text
+from raftctl.status.catalogue import IssueCode as IssueCode  # noqa: PLC0414 (part of this format)
 
 SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
 
@@ -26,82 +27,8 @@ class Health(enum.StrEnum):
     CRITICAL = "critical"
 
 
-class IssueCode(enum.StrEnum):
-    MEMBER_UNREACHABLE = "member-unreachable"
-    NO_QUORUM = "no-quorum"
-    QUORUM_UNKNOWN = "quorum-unknown"
-    NO_LEADER_CONTACT = "no-leader-contact"
-    NOT_A_MEMBER = "not-a-member"
-    NOT_A_VOTER = "not-a-voter"
-    LEAVING = "leaving"
-    NOT_INITIALIZED = "not-initialized"
-    CHANGE_UNDER_WAY = "change-under-way"
-    NO_PRIMARY = "no-primary"
-    PRIMARY_NOT_WRITABLE = "primary-not-writable"
-    PRIMARY_UNREACHABLE = "primary-unreachable"
-    TWO_WRITABLE = "two-writable"
-    TWO_BRANCHES = "two-branches"
-    ACKS_SHORT = "acks-short"
-    SEMI_SYNC_OFF = "semi-sync-off"
-    MYSQLD_DOWN = "mysqld-down"
-    MYSQLD_UNRESPONSIVE = "mysqld-unresponsive"
-    DISK_STALLED = "disk-stalled"
-    DISK_FULL = "disk-full"
-    CONNECTIONS_USED_UP = "connections-used-up"
-    DATA_DAMAGED = "data-damaged"
-    MYSQLD_UNKNOWN = "mysqld-unknown"
-    FENCED = "fenced"
-    JOINING = "joining"
-    REBUILDING = "rebuilding"
-    REPLICA_NOT_REPLICATING = "replica-not-replicating"
-    REPLICA_LAGGING = "replica-lagging"
-    NOT_IN_SYNC_SET = "not-in-sync-set"
-    NOT_ACKNOWLEDGING = "not-acknowledging"
-    ERRANT_TRANSACTIONS = "errant-transactions"
-    UNFIT = "unfit"
-    ACKNOWLEDGEMENTS_FORGOTTEN = "acknowledgements-forgotten"
-    ROWS_MISSING = "rows-missing"
-    WRITES_UNPROTECTED = "writes-unprotected"
-    ACTION_FAILING = "action-failing"
-    HELD_BACK = "held-back"
-    CERTIFICATE_EXPIRES = "certificate-expires"
-    MYSQLD_CERTIFICATE = "mysqld-certificate"
-    DURABILITY_LOWERED = "durability-lowered"
-    PAUSED = "paused"
-    OUTSIDER_ACKNOWLEDGES = "outsider-acknowledges"
-    SINGLE_POINT_OF_FAILURE = "single-point-of-failure"
-    VIP_MISSING = "vip-missing"
-    VIP_NOT_READY = "vip-not-ready"
-    WRITES_STALLED = "writes-stalled"
-    DATA_NOT_REPLICATED = "data-not-replicated"
-    PATH_FAILS = "path-fails"
-    DATA_KEPT = "data-kept"
-
-    @property
-    def critical(self) -> bool:
-        return self in _CRITICAL
-
-
-_CRITICAL = frozenset(
-    {
-        IssueCode.NO_QUORUM,
-        IssueCode.NOT_INITIALIZED,
-        IssueCode.NO_PRIMARY,
-        IssueCode.PRIMARY_NOT_WRITABLE,
-        IssueCode.PRIMARY_UNREACHABLE,
-        IssueCode.TWO_WRITABLE,
-        IssueCode.TWO_BRANCHES,
-        IssueCode.ACKS_SHORT,
-        IssueCode.SEMI_SYNC_OFF,
-        IssueCode.VIP_MISSING,
-        IssueCode.WRITES_STALLED,
-        IssueCode.DATA_NOT_REPLICATED,
-    }
-)
-
-
 class Issue(msgspec.Struct, frozen=True):
-    """One problem. `member` is None if it concerns the whole cluster."""
+    """One thing that is wrong. `member` is None if it concerns the whole cluster."""
 
     code: IssueCode
     member: str | None
@@ -159,7 +86,8 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `restart_pending`: the settings that mysqld gets only at its next start.
     `delay_seconds`: a replica's SOURCE_DELAY.
     `kept`: what raftctl has copied on this host before it erased the original.
-    `still_seconds`: how long this mysqld has neither reached a new state, nor applied or copied anything."""
+    `still_seconds`: how long this mysqld has neither reached a new state, nor applied or copied anything.
+    `applier_running`: whether a replica's SQL thread runs. In a group, it is False after an error, else None."""
 
     address: str
     version: str | None = None
@@ -188,6 +116,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     commits_wait_seconds: float | None = None
     kept: tuple[Kept, ...] | None = None
     still_seconds: float | None = None
+    applier_running: bool | None = None
 
 
 class MemberRow(msgspec.Struct, frozen=True):
@@ -216,6 +145,8 @@ class MemberRow(msgspec.Struct, frozen=True):
     authority_days_left: float | None = None  # until the authority that its controller trusts expires
     drained_until: str | None = None
     drain_reason: str | None = None
+    controller_error: str | None = None  # why its controller gave no answer
+    leader_contact: bool | None = None  # whether it is the Raft leader, or in contact with it
 
 
 class Quorum(msgspec.Struct, frozen=True):

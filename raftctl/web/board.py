@@ -16,13 +16,14 @@ from raftctl.client.lookup import OwnCluster, inventory_file, known_clusters
 from raftctl.client.selection import Selection, Via
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
-from raftctl.status.advice import advice
-from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode, MemberRow
+from raftctl.status.advice import Problem, problems
+from raftctl.status.model import ClusterStatus, Health, MemberRow
+from raftctl.waiting import Deadline
 from raftctl.web import summary
-from raftctl.web.timeline import Item
 from raftctl.web.topology import Node, topology
 from raftctl.web.watch import (
     OVERVIEW_SECONDS,
+    Item,
     Look,
     Poll,
     Reading,
@@ -38,7 +39,6 @@ STALE_SECONDS: Final = 8.0  # a round with a silent host takes 3 s, and the next
 INVENTORY_SECONDS: Final = 2.0
 CHOICE_SECONDS: Final = 3.0  # how long a slow cluster may delay the choice of the worst one
 
-_DOWN: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.MYSQLD_DOWN, IssueCode.MYSQLD_UNRESPONSIVE)
 # A command is pasted into a shell, and an issue can quote a table's name or an error. So it has only harmless
 # characters, and no flag that would answer its question for confirmation.
 _WORD: Final = r"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:help|authority|to|via|for))"
@@ -50,35 +50,28 @@ class Part(msgspec.Struct, frozen=True):
     is_command: bool = False
 
 
-class Problem(msgspec.Struct, frozen=True):
+class IssueView(msgspec.Struct, frozen=True):
     code: str
-    critical: bool
+    member: str | None
     text: list[Part]
+
+
+class ProblemView(msgspec.Struct, frozen=True):
+    heading: str
+    critical: bool
+    causes: list[IssueView]
+    consequences: list[IssueView]
     advice: list[Part]
 
 
-class Problems(msgspec.Struct, frozen=True):
-    """The problems below one heading, usually a member's name."""
-
-    heading: str
-    problems: list[Problem]
-
-
-def problems(status: ClusterStatus) -> list[Problems]:
-    """Group the issues by member. The critical ones come first, then the members that are down."""
-    groups: dict[str, list[Problem]] = {}
-    for issue in sorted(status.issues, key=lambda issue: (not issue.code.critical, issue.code not in _DOWN)):
-        if issue.code is IssueCode.SINGLE_POINT_OF_FAILURE:  # its advice is `explain`, which the page shows
-            groups.setdefault("the next failure", []).append(Problem(issue.code, False, [Part(issue.text)], []))
-        else:
-            groups.setdefault(issue.member or "whole cluster", []).append(_problem(issue, status))
-    return [Problems(heading, found) for heading, found in groups.items()]
-
-
-def _problem(issue: Issue, status: ClusterStatus) -> Problem:
-    """Look for commands in the issue's text only if that is the advice. Others quote users, as a pause's reason."""
-    what = advice(issue, status)
-    return Problem(issue.code, issue.code.critical, [Part(issue.text)] if what else parts(issue.text), parts(what))
+def problem_view(problem: Problem) -> ProblemView:
+    """Look for commands in an issue's text only if that is the advice. Others quote users, as a pause's reason."""
+    causes, consequences = (
+        [IssueView(one.code, one.member, [Part(one.text)] if problem.advice else parts(one.text)) for one in issues]
+        for issues in (problem.causes, problem.consequences)
+    )
+    heading = problem.members or "whole cluster"
+    return ProblemView(heading, problem.is_critical, causes, consequences, parts(problem.advice))
 
 
 def parts(text: str) -> list[Part]:
@@ -123,7 +116,7 @@ class Shown(msgspec.Struct, frozen=True):
     headline: summary.Headline
     figures: list[summary.Figure]
     activity: list[str]
-    problems: list[Problems]
+    problems: list[ProblemView]
     remarks: list[str]
     topology: list[Node]
     members: list[MemberRow]
@@ -160,7 +153,7 @@ class Board:
         if self._named is not None and self._named not in self._watches:
             known_clusters(options)  # raises the usual error
         self._inventory: Poll[None] = Poll(self._reload, pause_seconds=INVENTORY_SECONDS, closed=self._closed)
-        self._choose_at: float | None = None
+        self._choice: Deadline | None = None
 
     def close(self) -> None:
         self._closed.set()
@@ -186,8 +179,8 @@ class Board:
         return Page(int(time.time() * 1000), lines, name or self._worst(lines), shown, errors)
 
     def _worst(self, lines: list[ClusterLine]) -> str | None:
-        self._choose_at = self._choose_at or time.monotonic() + CHOICE_SECONDS
-        is_known = all(line.health for line in lines) or time.monotonic() >= self._choose_at
+        self._choice = self._choice or Deadline(CHOICE_SECONDS)
+        is_known = all(line.health for line in lines) or self._choice.has_passed
         return lines[0].name if lines and is_known else None
 
     def _flags(self, inventory: ClusterInventory) -> str:
@@ -223,7 +216,7 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
         headline=summary.headline(status),
         figures=summary.figures(status),
         activity=summary.activity(status),
-        problems=problems(status),
+        problems=[problem_view(one) for one in problems(status)],
         remarks=[text for remark in remarks for text in remark(status)],
         topology=topology(status),
         members=[_without_gtids(row) for row in status.members],

@@ -11,7 +11,6 @@ from raftctl.client.wording import count, quorum_text
 from raftctl.cluster.state import Engine, Phase
 from raftctl.status.model import ClusterStatus, IssueCode
 
-_HINDER_WRITES: Final = {IssueCode.DISK_FULL, IssueCode.DISK_STALLED, IssueCode.CONNECTIONS_USED_UP}
 _PHASES: Final[dict[str | None, str]] = {
     Phase.UNINITIALIZED: "Nothing: it waits for the bootstrap.",
     Phase.PREPARING: "Preparing a switchover. The old primary still accepts writes.",
@@ -77,7 +76,8 @@ def headline(status: ClusterStatus) -> Headline:
         return Headline(Writes.SPLIT, f"{names} is writable, but {status.primary} is the primary")
     if IssueCode.VIP_MISSING in codes:
         return Headline(Writes.HINDERED, f"{names} is writable, but not at the VIP")
-    if any(issue.code in _HINDER_WRITES and issue.member in writable for issue in status.issues):
+    entries = [issue.code.entry for issue in status.issues if issue.member in writable]
+    if any(entry.hinders_writes or entry.stops_writes for entry in entries):
         return Headline(Writes.HINDERED, f"Writes on {names} may wait or fail")
     return Headline(Writes.WORK, f"{names} accept{'s' if len(writable) == 1 else ''} writes")
 

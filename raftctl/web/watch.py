@@ -1,4 +1,7 @@
-"""Ask one cluster for all that the page shows. Status, history and predictions do not wait for each other."""
+"""Ask one cluster for all that the page shows. Status, history and predictions do not wait for each other.
+
+Each question repeats in the background while a browser wants its answer. So no request of a browser waits for a member,
+and ten browsers cost the cluster no more than one."""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from raftctl.backoff import doubled
 from raftctl.client.api import CallError
 from raftctl.client.cluster import SSH_SECONDS, Cluster, open_if_possible
 from raftctl.client.selection import Selection
@@ -20,8 +24,15 @@ from raftctl.cluster.state import HistoryEntry, Member, Phase
 from raftctl.errors import NoQuorumError, RaftctlError, UsageError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
+from raftctl.status.history import (
+    Span,
+    changes_in,
+    entry_member,
+    entry_why,
+    in_sync_set_after,
+)
 from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode
-from raftctl.web.timeline import Item, timeline
+from raftctl.waiting import Deadline
 
 STATUS_SECONDS: Final = 1.0  # between two rounds, as `status --watch`
 OVERVIEW_SECONDS: Final = 10.0
@@ -32,21 +43,17 @@ PREDICTION_SECONDS_MAX: Final = 10.0
 CHECK_SECONDS: Final = 0.25  # between two looks at whether history or predictions are due; that asks nobody
 RETRY_SECONDS: Final = 2.0
 _OVERVIEWS: Final = threading.BoundedSemaphore(16)  # with more at once, this machine's TLS work causes timeouts
+WANTED_SECONDS: Final = 90.0  # a browser lets a hidden tab ask only once a minute
+GAP_MS: Final = 10_000  # after a longer time without a look, anything may have happened
 
 T = TypeVar("T")
 
-WANTED_SECONDS: Final = 90.0  # a browser lets a hidden tab ask only once a minute
-
-GAP_MS: Final = 10_000  # after a longer time without a look, anything may have happened
-
-
-# Since when a cluster has its health. No controller stores that. The page knows it exactly if it saw the change.
-# Otherwise it gives the earliest time that it can prove: its first look, or the history's entry for a problem that
-# still lasts.
-
 
 class Since(msgspec.Struct, frozen=True):
-    """Unless it is `exact`, the health may be older than `at_ms`."""
+    """Since when a cluster has its health. No controller stores that.
+
+    It is `exact` if the page saw the change. Otherwise it is the earliest time that the page can prove: its first look,
+    or the history's entry for a problem that still lasts."""
 
     at_ms: int
     exact: bool
@@ -95,13 +102,53 @@ def _lasts_after(issue: Issue, entry: HistoryEntry) -> bool | None:
     """Whether the cluster had the issue after this entry. None if the entry does not tell."""
     if issue.code is IssueCode.NO_PRIMARY:
         return not entry.after
-    if issue.code is not IssueCode.NOT_IN_SYNC_SET:
-        return None
-    if entry.kind == Event.PROMOTE and "sync_set" in entry.detail:
-        return issue.member not in entry.detail["sync_set"]
-    if issue.member in entry.member.split(",") and entry.kind in (Event.SHRINK_SYNC_SET, Event.GROW_SYNC_SET):
-        return entry.kind == Event.SHRINK_SYNC_SET
-    return None
+    is_in = in_sync_set_after(entry, issue.member) if issue.code is IssueCode.NOT_IN_SYNC_SET else None
+    return None if is_in is None else not is_in
+
+
+class Line(msgspec.Struct, frozen=True):
+    """One entry of the history."""
+
+    index: int
+    at_ms: int
+    kind: str
+    severity: str
+    member: str
+    by: str
+    why: str
+
+
+class Change(msgspec.Struct, frozen=True):
+    """A `PrimaryChange` as the page shows it."""
+
+    kind: str
+    old: str
+    new: str
+    outcome: str
+    seconds: float | None
+    phases: list[Span]
+    steps: list[Line]
+
+
+class Item(msgspec.Struct, frozen=True):
+    """An entry, or a change of primary with its first entry."""
+
+    line: Line
+    change: Change | None = None
+
+
+def timeline(entries: Sequence[HistoryEntry]) -> list[Item]:
+    """Return the items, newest first."""
+    items = [Item(_line(entry)) for entry in entries]
+    for one in reversed(changes_in(entries)):
+        steps = [item.line for item in items[one.place]]
+        items[one.place] = [Item(steps[0], Change(one.kind, one.old, one.new, one.outcome, *one.timing(), steps))]
+    return items[::-1]
+
+
+def _line(entry: HistoryEntry) -> Line:
+    severity = Event(entry.kind).severity
+    return Line(entry.index, entry.at_ms, entry.kind, severity, entry_member(entry), entry.by, entry_why(entry))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -118,7 +165,7 @@ class Predictions:
     """What the loss of each member would cause. It holds only for a status with this `basis`."""
 
     basis: object
-    asked_monotonic: float
+    renewal: Deadline
     pause_seconds: float
     losses: list[Explanation]
 
@@ -203,13 +250,13 @@ class Watch:
             raise NoQuorumError(why)
         pause_seconds = PREDICTION_SECONDS
         if before is not None and before.basis == basis_of(status):
-            if time.monotonic() < before.asked_monotonic + before.pause_seconds:
+            if not before.renewal.has_passed:
                 return before
-            pause_seconds = min(2 * before.pause_seconds, PREDICTION_SECONDS_MAX)
+            pause_seconds = doubled(before.pause_seconds, 1, most=PREDICTION_SECONDS_MAX)
         leader = next(iter(cluster.in_order(status).values()))
         names = sorted((row.name for row in status.members if row.vote != "none"), key=lambda n: n != status.primary)
         losses = [self._get(cluster, leader, f"/v1/explain?member={quote(name)}", Explanation) for name in names]
-        return Predictions(basis_of(status), time.monotonic(), pause_seconds, losses)
+        return Predictions(basis_of(status), Deadline(pause_seconds), pause_seconds, losses)
 
     def _reachable(self) -> tuple[Cluster, ClusterStatus]:
         """Return the cluster and its last status. Raises NoQuorumError if no controller answered then."""
@@ -224,10 +271,6 @@ class Watch:
         except CallError as error:
             self._closed.wait(RETRY_SECONDS)  # do not hammer a controller that is in trouble
             raise NoQuorumError(f"{member.name}: {error}") from None
-
-
-# Repeat a slow question in the background while a browser wants its answer. So no request of a browser waits for a
-# member, and ten browsers cost the cluster no more than one.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -256,13 +299,13 @@ class Poll(Generic[T]):
         self._pause_seconds = pause_seconds
         self._closed = closed
         self._lock = threading.Lock()
-        self._wanted_until = 0.0
+        self._wanted = Deadline(0.0)
         self._runs = False
 
     def latest(self) -> Reading[T]:
         """Return at once what is known, and keep asking."""
         with self._lock:
-            self._wanted_until = time.monotonic() + WANTED_SECONDS
+            self._wanted.restart(WANTED_SECONDS)
             if not self._runs:
                 threading.Thread(target=self._run, daemon=True, name="web-poll").start()
                 self._runs = True
@@ -281,5 +324,5 @@ class Poll(Generic[T]):
 
     def _is_wanted(self) -> bool:
         with self._lock:
-            self._runs = time.monotonic() < self._wanted_until and not self._closed.is_set()
+            self._runs = not self._wanted.has_passed and not self._closed.is_set()
             return self._runs

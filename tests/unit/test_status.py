@@ -14,8 +14,7 @@ from raftctl.cluster.codec import to_json
 from raftctl.cluster.facts import CertificateFacts, MemberFacts, MySQLFacts, MySQLState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Pause, Phase, ServerCertificate
-from raftctl.status.build import Answer, DirectAnswer
-from raftctl.status.issues import NOT_ASKED
+from raftctl.status.evidence import Answer, DirectAnswer
 from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode
 from tests.support.member_facts import (
     cluster_state,
@@ -192,14 +191,13 @@ def test_mysqlds_without_any_controller():
 
 
 def test_mysqlds_alone_say_nothing_about_the_quorum():
-    answers: dict[str, Answer] = {"db1": DirectAnswer(mysql=primary_mysqld(), error=NOT_ASKED)}
-    answers["db2"] = f"{NOT_ASKED}. MySQL gives no status: {REFUSED}"
-    answers["w1"] = NOT_ASKED
-    found = status(answers)
+    answers: dict[str, Answer] = {"db1": DirectAnswer(mysql=primary_mysqld(), error=None)}
+    answers["db2"] = DirectAnswer(mysql=REFUSED, error=None)
+    found = status_of(members={name: member(name) for name in (*answers, "w1")}, answers=answers)
     assert codes(found) == {(None, "quorum-unknown"), ("db2", "member-unreachable")}
     assert found.issues[1].text == f"MySQL gives no status: {REFUSED}"
     assert found.health is Health.DEGRADED
-    answers["db1"] = DirectAnswer(mysql=replica_mysqld(name="db1"), error=NOT_ASKED)
+    answers["db1"] = DirectAnswer(mysql=replica_mysqld(name="db1"), error=None)
     assert status(answers).health is Health.CRITICAL, "no mysqld is writable"
 
 

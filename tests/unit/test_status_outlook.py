@@ -16,8 +16,9 @@ from raftctl.cluster.state import Engine, Pause, Settings
 from raftctl.planner import fault_tolerance
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync import explain
-from raftctl.status.advice import ADVICE, AWAY, FAILING, advice
-from raftctl.status.build import Answer, build_status
+from raftctl.status.advice import AWAY, FAILING, advice
+from raftctl.status.build import build_status
+from raftctl.status.evidence import Answer
 from raftctl.status.model import ClusterStatus, Health, IssueCode
 from tests.support.member_facts import (
     UUIDS,
@@ -270,7 +271,9 @@ def test_a_group_member_without_its_controller_never_counts(silent_seconds: floa
     for name, answer in answers.items():
         if name != "db3" or silent_seconds:
             book.add(answer.report, state, 100.0 - (silent_seconds if name == "db3" else 0.0))
-    found = fault_tolerance.outlook(state, book.view(now=100.0, version_since=0.0, failover_since=0.0, hung_up={}))
+    found = fault_tolerance.predict_tolerance(
+        state, book.view(now=100.0, version_since=0.0, failover_since=0.0, hung_up={})
+    )
     assert (found.failures_tolerated, set(found.single_points)) == (0, {"db1", "db2"})
     assert all("depend on db3" in cause for cause in found.single_points.values())
 
@@ -312,7 +315,7 @@ def advised(answers: Mapping[str, Answer], code: IssueCode) -> tuple[str, str]:
 
 def test_wait_only_for_a_member_that_makes_progress():
     joining = {"state": MySQLState.JOINING}
-    assert advised(with_replica(healthy(), "db3", joining), IssueCode.JOINING)[1] == ADVICE[IssueCode.JOINING]
+    assert advised(with_replica(healthy(), "db3", joining), IssueCode.JOINING)[1] == IssueCode.JOINING.entry.advice
     for trouble in ({"receiver": ReceiverState.CONNECTING, "receiver_error": "denied"}, {"applier_error": "denied"}):
         answers = with_replica(healthy(), "db3", joining, **trouble)
         answers["db3"] = replace(answers["db3"], report=replace(answers["db3"].report, note="follows db1"))

@@ -80,8 +80,9 @@ def check(
 
 def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list[CheckResult]:
     """Return the result for each cluster, the worst first. Raises UsageError."""
-    from raftctl.cli.views.nagios import Range, Topic, judge
+    from raftctl.cli.views.nagios import Range, judge
     from raftctl.client.cluster import status_of_all
+    from raftctl.status.catalogue import Topic
 
     if topic not in list(Topic):
         raise UsageError(f"unknown topic {topic}: use {CHECKS}")

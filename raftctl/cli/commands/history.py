@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -10,14 +12,27 @@ import typer
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.views import render
+from raftctl.cli.views.render import Cell, Column, table
 from raftctl.cluster.events import Event
 from raftctl.errors import NoQuorumError, of_member
 
 if TYPE_CHECKING:
+    from rich.console import RenderableType
+
     from raftctl.client.cluster import Cluster
     from raftctl.cluster.state import HistoryEntry
+    from raftctl.status.history import TimedEntry
 
 LAST = 20
+_COLUMNS = (
+    Column("EVENT"),
+    Column("MEMBER"),
+    Column("EPOCH", rank=4, right=True),
+    Column("PRIMARY", rank=3),
+    Column("TOOK", rank=1, right=True),
+    Column("BY", rank=2),
+    Column("WHY", wraps=True),
+)
 
 
 @with_options
@@ -41,8 +56,8 @@ def history(
 
     Example: raftctl history --since 24h
     """
-    from raftctl.cli.views.history import draw, timed
     from raftctl.client.cluster import open_cluster
+    from raftctl.status.history import timed
 
     entries = timed(newest(open_cluster(options), options.timeout))
     if since is not None:
@@ -75,3 +90,33 @@ def newest(cluster: Cluster, timeout: float | None = None) -> list[HistoryEntry]
         causes = [of_member(name, str(answer)) for name, answer in answers.items()]
         raise NoQuorumError("cannot read the history from any controller", causes=causes, hint="see `raftctl status`")
     return max(found, key=lambda entries: entries[-1].index if entries else 0)
+
+
+def draw(entries: Sequence[TimedEntry], width: int) -> RenderableType:
+    """Draw the history for a terminal of `width` characters, oldest entry first.
+
+    Times are local. If all entries are from this year, the year is omitted to leave more room for the WHY column."""
+    times = [dt.datetime.fromtimestamp(entry.at_ms / 1000, dt.UTC).astimezone() for entry in entries]
+    zones = "/".join(dict.fromkeys(time.strftime("%Z") for time in times))  # CET/CEST if the clocks changed
+    form = (
+        "%m-%d %H:%M:%S"
+        if {time.year for time in times} == {dt.datetime.now().astimezone().year}
+        else "%Y-%m-%d %H:%M:%S"
+    )
+    rows = [[Cell(time.strftime(form)), *_cells(entry)] for time, entry in zip(times, entries, strict=True)]
+    return table([Column(f"TIME ({zones})" if zones else "TIME"), *_COLUMNS], rows, width)
+
+
+def _cells(entry: TimedEntry) -> list[Cell]:
+    from raftctl.status.history import entry_member, entry_why
+
+    changed = f"{entry.before or '-'} -> {entry.after or '-'}" if entry.before != entry.after else entry.after
+    return [
+        Cell(entry.kind),
+        Cell(entry_member(entry)),
+        Cell(str(entry.epoch)),
+        Cell(changed),
+        Cell("" if entry.seconds is None else f"{entry.seconds:.3f}s"),
+        Cell(entry.by),
+        Cell(entry_why(entry)),
+    ]

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.errors import UsageError
+from raftctl.status.catalogue import Topic
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
 
 TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
@@ -66,68 +67,6 @@ LAG_WARNING = Range("10", 0.0, 10.0)
 LAG_CRITICAL = Range("60", 0.0, 60.0)
 
 
-class Topic(enum.StrEnum):
-    ALL = "all"
-    QUORUM = "quorum"
-    PRIMARY = "primary"
-    REPLICATION = "replication"
-    LAG = "lag"
-    CONTROLLERS = "controllers"
-
-
-_CODES: dict[Topic, set[IssueCode]] = {
-    Topic.ALL: set(IssueCode) - {IssueCode.REPLICA_LAGGING},
-    Topic.QUORUM: {IssueCode.NO_QUORUM},
-    Topic.PRIMARY: {
-        IssueCode.NOT_INITIALIZED,
-        IssueCode.CHANGE_UNDER_WAY,
-        IssueCode.NO_PRIMARY,
-        IssueCode.PRIMARY_NOT_WRITABLE,
-        IssueCode.PRIMARY_UNREACHABLE,
-        IssueCode.TWO_WRITABLE,
-        IssueCode.TWO_BRANCHES,
-        IssueCode.CONNECTIONS_USED_UP,
-        IssueCode.ACTION_FAILING,
-        IssueCode.VIP_MISSING,
-        IssueCode.WRITES_STALLED,
-        IssueCode.VIP_NOT_READY,
-        IssueCode.DATA_DAMAGED,
-    },
-    Topic.REPLICATION: {
-        IssueCode.ACKS_SHORT,
-        IssueCode.SEMI_SYNC_OFF,
-        IssueCode.MYSQLD_DOWN,
-        IssueCode.MYSQLD_UNRESPONSIVE,
-        IssueCode.DISK_STALLED,
-        IssueCode.DISK_FULL,
-        IssueCode.DATA_DAMAGED,
-        IssueCode.MYSQLD_UNKNOWN,
-        IssueCode.FENCED,
-        IssueCode.JOINING,
-        IssueCode.REBUILDING,
-        IssueCode.REPLICA_NOT_REPLICATING,
-        IssueCode.NOT_IN_SYNC_SET,
-        IssueCode.NOT_ACKNOWLEDGING,
-        IssueCode.ERRANT_TRANSACTIONS,
-        IssueCode.UNFIT,
-        IssueCode.ROWS_MISSING,
-        IssueCode.DATA_NOT_REPLICATED,
-        IssueCode.DATA_KEPT,
-        IssueCode.PATH_FAILS,
-        IssueCode.WRITES_UNPROTECTED,
-        IssueCode.MYSQLD_CERTIFICATE,
-        IssueCode.SINGLE_POINT_OF_FAILURE,
-    },
-    Topic.LAG: set(),
-    Topic.CONTROLLERS: {
-        IssueCode.MEMBER_UNREACHABLE,
-        IssueCode.NO_LEADER_CONTACT,
-        IssueCode.NOT_A_MEMBER,
-        IssueCode.CERTIFICATE_EXPIRES,
-    },
-}
-
-
 @dataclasses.dataclass(frozen=True)
 class CheckResult:
     """One line of output and the exit code."""
@@ -135,6 +74,7 @@ class CheckResult:
     level: Level
     text: str
     perfdata: tuple[str, ...] = ()
+    cluster: str = ""
 
     def line(self) -> str:
         """Format as `RAFTCTL OK - text|perfdata`. A `|` in the text becomes `/`."""
@@ -149,7 +89,7 @@ def lines(results: Sequence[CheckResult]) -> str:
     clusters. With several clusters, each label starts with its cluster's name."""
     if len(results) == 1:
         return results[0].line()
-    perfdata = tuple(f"{result.text.partition(':')[0]}_{value}" for result in results for value in result.perfdata)
+    perfdata = tuple(f"{result.cluster}_{value}" for result in results for value in result.perfdata)
     *others, last = (dataclasses.replace(result, perfdata=()) for result in results)
     return "\n".join(result.line() for result in (*others, dataclasses.replace(last, perfdata=perfdata)))
 
@@ -158,7 +98,7 @@ def judge(
     status: ClusterStatus, topic: Topic, *, warning: Range = LAG_WARNING, critical: Range = LAG_CRITICAL
 ) -> CheckResult:
     """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
-    problems = list(_issues(status, _CODES[topic] | {IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN}))
+    problems = list(_issues(status, topic))
     if topic in (Topic.ALL, Topic.QUORUM):
         problems += _thin_quorum(status)
     if topic in (Topic.ALL, Topic.LAG):
@@ -169,14 +109,17 @@ def judge(
     if len(problems) > TEXTS_MAX:
         texts.append(f"and {len(problems) - TEXTS_MAX} more")
     text = "; ".join(texts) or _healthy_text(status, topic)
-    return CheckResult(level, f"{status.cluster}: {text}", tuple(_perfdata(status, topic, warning, critical)))
+    perfdata = tuple(_perfdata(status, topic, warning, critical))
+    return CheckResult(level, f"{status.cluster}: {text}", perfdata, status.cluster)
 
 
-def _issues(status: ClusterStatus, codes: Iterable[IssueCode]) -> Iterable[tuple[Level, str]]:
+def _issues(status: ClusterStatus, topic: Topic) -> Iterable[tuple[Level, str]]:
     for issue in status.issues:
-        if issue.code in codes:
-            critical = issue.code.critical or issue.code is IssueCode.QUORUM_UNKNOWN
-            level = Level.CRITICAL if critical else Level.WARNING
+        if issue.code is IssueCode.REPLICA_LAGGING:  # -w and -c decide about lag
+            continue
+        lacks_quorum = issue.code in (IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN)
+        if lacks_quorum or topic in (Topic.ALL, *issue.code.entry.topics):
+            level = Level.CRITICAL if lacks_quorum or issue.code.critical else Level.WARNING
             yield level, f"{issue.member}: {issue.text}" if issue.member else issue.text
 
 

@@ -15,8 +15,8 @@ from raftctl.client import wording
 from raftctl.client.wording import count
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Engine
-from raftctl.status.advice import advice
-from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Health, MemberRow, MySQLRow
+from raftctl.status.advice import problems
+from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Health, IssueCode, MemberRow, MySQLRow
 
 _COLUMNS = (
     Column("MEMBER"),
@@ -96,17 +96,19 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
         f"{status.cluster}: ", (status.health.value, _HEALTH_STYLE[status.health]), f"; {summary_text(status)}"
     )
     issues: list[RenderableType] = []
-    for issue in status.issues:
-        style = "red" if issue.code.critical else "yellow"
-        issues.append(prose(f"{issue.member or status.cluster}: {issue.text} ({issue.code})", style))
-        if what := advice(issue, status):
-            issues.append(prose(what, lead="  -> "))
+    for problem in problems(status):
+        for issue in problem.issues:
+            text = f"{issue.member or status.cluster}: {issue.text} ({issue.code})"
+            lead = "  - " if issue in problem.consequences else ""
+            issues.append(prose(text, "red" if problem.is_critical else "yellow", lead))
+        if problem.advice:
+            issues.append(prose(problem.advice, lead="  -> "))
     members = _tree(status) if tree else _table(status, width, wide=wide)
     saved = [Text(text, "dim") for text in wording.kept_data(status)]
     outsiders = [
         Text(f"{one.member}: {one} reads its binary log, and is not a member", "dim")
         for one in status.outsiders
-        if not any(str(one) in issue.text for issue in status.issues)
+        if not (one.acknowledges and any(issue.code is IssueCode.OUTSIDER_ACKNOWLEDGES for issue in status.issues))
     ]
     notices = [Text(text) for text in wording.notices(status)]
     unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))

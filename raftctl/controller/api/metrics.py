@@ -7,7 +7,7 @@ import dataclasses
 import logging
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Metric, generate_latest
@@ -17,9 +17,10 @@ from prometheus_client.registry import Collector
 from raftctl.cluster.facts import CertificateFacts, MySQLState, Outlook, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import MySQLObservation, SemiSync
+from raftctl.cluster.state import HistoryEntry
 from raftctl.controller.certificates import DAY_SECONDS
 from raftctl.controller.node import Node
-from raftctl.monitoring.failovers import FailoverCounter, Failovers
+from raftctl.status.history import Failover, failovers_in
 from raftctl.status.model import ClusterStatus, Health
 
 logger = logging.getLogger(__name__)
@@ -27,6 +28,44 @@ logger = logging.getLogger(__name__)
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 REUSE_SECONDS: Final = 1.0
 _HEALTH: Final = {Health.OK: 0, Health.DEGRADED: 1, Health.CRITICAL: 2}
+
+
+@dataclasses.dataclass(frozen=True)
+class Failovers:
+    """The failovers since the controller's start. `timed` of them have a duration, and took `seconds` together.
+
+    `last` may be from before the start."""
+
+    count: int = 0
+    timed: int = 0
+    seconds: float = 0.0
+    last: Failover | None = None
+
+
+class FailoverCounter:
+    """Counts the failovers from `since_ms` on.
+
+    The history drops its oldest entries. If the count fell with it, Prometheus would see a reset and new failovers."""
+
+    def __init__(self, since_ms: int) -> None:
+        self._since_ms = since_ms
+        self._ended = Failovers()
+        self._epoch = 0  # in which the last counted failover ended
+
+    def update(self, history: Sequence[HistoryEntry]) -> Failovers:
+        for failover in failovers_in(history):
+            if failover.ended_epoch is None:
+                return self._with(failover)
+            if failover.ended_epoch > self._epoch:
+                self._ended, self._epoch = self._with(failover), failover.ended_epoch
+        return self._ended
+
+    def _with(self, failover: Failover) -> Failovers:
+        before = self._ended
+        if failover.at_ms < self._since_ms:
+            return dataclasses.replace(before, last=failover)
+        timed = before.timed + (failover.seconds is not None)
+        return Failovers(before.count + 1, timed, before.seconds + (failover.seconds or 0.0), failover)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -46,7 +85,7 @@ class Sample:
     semi_sync: bool = False
     lag_seconds: float | None = None
     group: GroupView | None = None
-    outlook: Outlook | None = None  # on the leader
+    tolerance: Outlook | None = None  # on the leader
     vip: VipReport | None = None
     mysqld_state: str | None = None  # None on a witness
     source: SemiSync | None = None  # of a mysqld that answers
@@ -103,7 +142,7 @@ def read(node: Node, of_cluster: ClusterStatus | None, failovers: Failovers) -> 
         semi_sync=seen is not None and (seen.semi_sync.source_enabled or seen.semi_sync.replica_enabled),
         lag_seconds=0.0 if writable else seen.apply_lag_seconds if seen else None,
         group=seen.group if seen else None,
-        outlook=node.leader.outlook(),
+        tolerance=node.leader.outlook(),
         vip=node.report().vip,
         mysqld_state=mysql.state.value if mysql else None,
         source=seen.semi_sync if seen else None,
@@ -132,7 +171,7 @@ class _Families(Collector):
         self._sample = sample
 
     def collect(self) -> Iterator[Metric]:
-        for part in (_of_status, _of_outlook, _of_failovers, _of_controller, _of_mysqld, _of_group):
+        for part in (_of_status, _of_tolerance, _of_failovers, _of_controller, _of_mysqld, _of_group):
             yield from part(self._sample)
 
 
@@ -174,11 +213,11 @@ def _of_status(sample: Sample) -> Iterator[Metric]:
     yield _gauge("raftctl_required_acknowledgements", "Replicas that must have each acknowledged write", acks)
 
 
-def _of_outlook(sample: Sample) -> Iterator[Metric]:
-    if (outlook := sample.outlook) is None:
+def _of_tolerance(sample: Sample) -> Iterator[Metric]:
+    if (tolerance := sample.tolerance) is None:
         return
-    tolerated, weak = outlook.failures_tolerated, len(outlook.single_points)
-    at_risk = math.nan if outlook.transactions_at_risk is None else outlook.transactions_at_risk
+    tolerated, weak = tolerance.failures_tolerated, len(tolerance.single_points)
+    at_risk = math.nan if tolerance.transactions_at_risk is None else tolerance.transactions_at_risk
     yield _gauge("raftctl_failures_tolerated", "Members that may fail, as in `status`; leader only", tolerated)
     yield _gauge(
         "raftctl_single_points_of_failure", "Members whose loss would stop writes, but should not; leader only", weak

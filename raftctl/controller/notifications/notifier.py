@@ -27,9 +27,10 @@ from raftctl.inventory.notify_settings import Receivers
 from raftctl.notifications import from_history, wording
 from raftctl.notifications.from_status import BRIEF_SECONDS
 from raftctl.notifications.model import Message
-from raftctl.notifications.scheduler import Look, QuorumTeller, Teller
+from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.planner.reports import ReportBook, news
-from raftctl.status.build import Answer, build_status
+from raftctl.status.build import build_status
+from raftctl.status.evidence import Answer
 
 logger = logging.getLogger(__name__)
 
@@ -43,8 +44,7 @@ START_SECONDS: Final = 15.0  # hosts that start together have this long to find 
 GATHER_SECONDS: Final = 2.0  # one history entry stands for the deliveries that end within this time
 RETRY_SECONDS: Final = 10.0
 _CALM: Final = (Phase.STEADY, Phase.PREPARING)
-
-EPOCHS_MAX: Final = 20
+EPOCHS_MAX: Final = 20  # for which the outage is remembered
 
 
 async def notify(node: Node, wanted: Receivers) -> None:
@@ -75,9 +75,9 @@ class Notifier:
         self._started_at = self._calm_at = clock.now()
         self._led_at = self._counted_at = -math.inf  # when there last was a leader; when the voters were last counted
         self._outages = Outages(node.leader.book)
-        self._quorum = QuorumTeller()
-        self._tellers: dict[str, Teller] = {}
-        self._term = 0  # in which this controller made the tellers
+        self._quorum = QuorumScheduler()
+        self._schedulers: dict[str, Scheduler] = {}
+        self._term = 0  # in which this controller made the schedulers
         self._looked: tuple[object, float] = (None, -math.inf)  # the news at the last look, and its time
         self._unstored: dict[str, Message] = {}  # each receiver's last message that the stored marks lack
         self._store = asyncio.Event()
@@ -104,8 +104,8 @@ class Notifier:
         if raft.leader:
             self._led_at = now
             self._quorum.has_quorum()
-        if self._tellers and raft.leader and raft.term != self._term:
-            self._tellers, self._unstored = {}, {}
+        if self._schedulers and raft.leader and raft.term != self._term:
+            self._schedulers, self._unstored = {}, {}
             for outbox in self._outboxes.values():
                 outbox.leave_to_the_leader()
         # A host with an empty log is still being set up.
@@ -126,12 +126,14 @@ class Notifier:
 
     async def _tell_as_the_leader(self) -> None:
         node, now = self._node, clock.now()
-        if not self._tellers:
+        if not self._schedulers:
             stored = from_history.stored_marks(node.state.history, self._outboxes, _wall_ms())
-            self._tellers = {name: Teller(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()}
+            self._schedulers = {
+                name: Scheduler(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()
+            }
             self._term, self._looked = node.raft.status().term, (None, -math.inf)
         latest = self._news(now)
-        due_at = min(self._looked[1] + LOOK_SECONDS, *(teller.due_at for teller in self._tellers.values()))
+        due_at = min(self._looked[1] + LOOK_SECONDS, *(scheduler.due_at for scheduler in self._schedulers.values()))
         if latest == self._looked[0] and now < due_at:
             return
         stage = node.state.epoch, node.state.phase
@@ -141,9 +143,9 @@ class Notifier:
         if (node.state.epoch, node.state.phase) != stage:  # the answers are from before that
             return
         self._looked = latest, now
-        for name, teller in self._tellers.items():
-            before = teller.mark
-            if message := teller.step(look):
+        for name, scheduler in self._schedulers.items():
+            before = scheduler.mark
+            if message := scheduler.step(look):
                 self._outboxes[name].add(message, before)
         if from_history.needs_marks(look.history):
             self._store.set()
@@ -178,9 +180,11 @@ class Notifier:
         answers: dict[str, Answer] = {node.name: own}
         for name, answer in zip(peers, found, strict=True):
             answers[name] = f"{node.name} gets no answer from it" if isinstance(answer, str) else answer
-        outlooks = (one.outlook for one in answers.values() if isinstance(one, MemberFacts) and one.outlook)
-        outlook = next(outlooks, Outlook())  # the leader has worked it out already
-        status = build_status(members=members, answers=answers, foresee=lambda *_: outlook, cluster=node.config.cluster)
+        tolerances = (one.outlook for one in answers.values() if isinstance(one, MemberFacts) and one.outlook)
+        tolerance = next(tolerances, Outlook())  # the leader has worked it out already
+        status = build_status(
+            members=members, answers=answers, foresee=lambda *_: tolerance, cluster=node.config.cluster
+        )
         return Look(
             me=node.name,
             now=now,
@@ -206,13 +210,13 @@ class Notifier:
                 await asyncio.sleep(ROUND_SECONDS / 5)
             self._store.clear()
             is_needed = self._unstored or from_history.needs_marks(self._node.state.history)
-            if is_needed and self._tellers and self._node.leader.is_current:
+            if is_needed and self._schedulers and self._node.leader.is_current:
                 await self._store_marks()
                 await asyncio.sleep(RETRY_SECONDS)  # a receiver that catches up must not fill the history
 
     async def _store_marks(self) -> None:
         node, sent = self._node, dict(self._unstored)
-        told = {name: self._outboxes[name].mark or teller.mark for name, teller in self._tellers.items()}
+        told = {name: self._outboxes[name].mark or scheduler.mark for name, scheduler in self._schedulers.items()}
         why = f"notifications go to {', '.join(told)}"
         if sent:
             why = f"sent to {', '.join(sent)}: {wording.title(max(sent.values(), key=lambda one: len(one.events)))}"
@@ -226,11 +230,10 @@ def _wall_ms() -> int:
     return int(time.time() * 1000)
 
 
-# Measure how long the primary had failed before its failover began. The history has only the time after that.
-
-
 class Outages:
-    """`noticed` has these seconds by the epoch that then began, for the changes that this controller has led."""
+    """Measures how long the primary had failed before its failover began. The history has only the time after that.
+
+    `noticed` has these seconds by the epoch that then began, for the changes that this controller has led."""
 
     def __init__(self, book: ReportBook) -> None:
         self.noticed: dict[int, float] = {}

@@ -60,7 +60,7 @@ def explain_losses(state: ClusterState, view: ClusterView, lost: tuple[str, ...]
     voters, left, needed = votes_without(state, view, lost)
     if left < needed:
         why = f"{left} of {voters} voters would be left, {needed} are needed{missing_voters(state, view, lost)}"
-        return _no_quorum(state, lost[0], why)
+        return _no_quorum(state, view, lost, why)
     if state.primary in lost or view.up(state, state.primary) is None:
         return _primary_lost(state, view, lost)
     return _others_lost(state, view, lost, votes=f"{left} voters remain, {needed} are needed")
@@ -73,10 +73,12 @@ def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
     return [one.name for one in _promotion(state, after, began)[1] if one.eligible]
 
 
-def _no_quorum(state: ClusterState, member: str, why: str) -> Explanation:
-    cause = f"the controllers have no majority: {why}"
+def _no_quorum(state: ClusterState, view: ClusterView, lost: tuple[str, ...], why: str) -> Explanation:
+    member, cause = lost[0], f"the controllers have no majority: {why}"
     stop = f"{cause}. So {state.primary} is fenced within {state.settings.lease_ttl:g} s"
-    if state.required_acks:
+    if state.primary in lost or view.up(state, state.primary) is None:
+        stop = f"{cause}. So no other member can take over from {state.primary}"
+    elif state.required_acks:
         stop += ", unless it and the replicas that still receive from it are a majority"
     again = "writes resume when a majority is back. If the majority is permanently lost, run `raftctl force-members`"
     return Explanation(member, role_of(state, member), serving=False, outcome=(stop, again), cause=cause)
@@ -178,9 +180,9 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
     if len(well) == len(others):
         return found  # it does not matter which one has the last write
     # A slow member is passed over if each acknowledged write is also on a member that is neither slow nor lost.
-    has_stand_in = state.required_acks > len(slow | (receiving.keys() & lost))
+    has_substitute = state.required_acks > len(slow | (receiving.keys() & lost))
     for one in others:
-        if one.name not in receiving or one in well[1:] or (one.eligible and one.name in slow and has_stand_in):
+        if one.name not in receiving or one in well[1:] or (one.eligible and one.name in slow and has_substitute):
             continue
         ahead = _receive(level, (one.name,), _LAST_WRITE)
         worst = _failover(state, ahead, lost, _without(state, ahead, gone))
@@ -196,8 +198,8 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
 def _failover(state: ClusterState, view: ClusterView, lost: tuple[str, ...], after: ClusterView) -> Explanation:
     """Run a failover on `after`, the view without the lost members. `view` is from before the loss."""
     began = consider_failover(state, after)
-    by_hand = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
-    chosen, candidates = _promotion(state, after, began if isinstance(began, BeginFailover) else by_hand)
+    requested = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
+    chosen, candidates = _promotion(state, after, began if isinstance(began, BeginFailover) else requested)
     stops = Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(), candidates=tuple(candidates))
     if not isinstance(began, BeginFailover):
         refusal = began or Refusal(Reason.NO_TARGET, "a bug in `explain` makes the primary count as healthy")

@@ -58,11 +58,13 @@ function sentence(parts, flags) {
 }
 
 function problems({ problems: groups, remarks, flags }) {
-  const problem = (one) => el("li", { "data-code": one.code },
-    el("p.what", sentence(one.text, flags), " ", el("span.code", one.code)),
+  const issue = (one, lead) => el("li", { "data-code": one.code, "data-member": one.member ?? "whole cluster" },
+    lead && `${lead}: `, sentence(one.text, flags), " ", el("span.code", one.code));
+  const group = (one) => el(`div.group.${one.critical ? "bad" : "warning"}`, { "data-member": one.heading },
+    el("h3", one.heading),
+    el("ul.what", one.causes.map((cause) => issue(cause, one.causes.length > 1 && cause.member))),
+    el("ul.notes.quiet", one.consequences.map((consequence) => issue(consequence, consequence.member))),
     one.advice.length > 0 && el("p.advice", sentence(one.advice, flags)));
-  const group = (one) => el(`div.group.${one.problems[0].critical ? "bad" : "warning"}`, { "data-member": one.heading },
-    el("h3", one.heading), el("ul", one.problems.map(problem)));
   return card("problems", "What to do",
     groups.length ? groups.map(group) : el("p", "Nothing. raftctl sees no problem."),
     remarks.map((text) => el("p.quiet.remark", withCode(text))));

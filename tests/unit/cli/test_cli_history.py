@@ -8,8 +8,9 @@ import time
 
 from rich.console import Console
 
-from raftctl.cli.views.history import draw, timed
+from raftctl.cli.commands.history import draw
 from raftctl.cluster.state import HistoryEntry
+from raftctl.status.history import timed
 from tests.support.member_facts import replace
 
 BEGAN = 1_700_000_000_000

@@ -108,12 +108,10 @@ def test_table_of_a_cluster_in_trouble(orders, raftctl):
         db2     192.0.2.2:3306  data  replica  leader       5  0.0s         -  acks           -  api
         db3     192.0.2.3:3306  data  replica  follower     5     -         -  acks           -  api
 
-        db1: the primary is not writable: its state is down (primary-not-writable)
-          -> wait: raftctl repairs or replaces it. If it does not, see `raftctl explain`
         db1: mysqld is not running: no process (mysqld-down)
-          -> if it does not start again by itself, see `raftctl logs db1`
-        db3: replication is not connected (replica-not-replicating)
-          -> if it does not connect again by itself, see `raftctl logs db3`, or rebuild it: `raftctl member rebuild db3`
+          - db1: the primary is not writable: its state is down (primary-not-writable)
+          - db3: replication is not connected (replica-not-replicating)
+          -> on db1, start mysqld, unless it starts again by itself. If no failover follows, run `raftctl failover`
     """)
     assert done.returncode == 0
 

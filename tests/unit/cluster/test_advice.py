@@ -7,13 +7,13 @@ import re
 from typer.main import get_command
 
 from raftctl.cli.main import app
-from raftctl.status.advice import ADVICE, AWAY, FAILING, HELD, IDLE, advice
+from raftctl.status.advice import AWAY, FAILING, HELD, IDLE, advice
 from raftctl.status.model import Issue, IssueCode
 from tests.support.member_facts import healthy, leaderless, status_of
 
 
 def test_each_issue_has_advice():
-    assert set(IssueCode) - set(ADVICE) == set()
+    assert [code for code in IssueCode if not (code.entry.advice or code.entry.manual)] == []
 
 
 def test_only_a_lost_majority_is_a_reason_for_force_members():
@@ -24,9 +24,8 @@ def test_only_a_lost_majority_is_a_reason_for_force_members():
 
 
 def test_each_command_in_the_advice_exists():
-    lines = [
-        line for text in (*ADVICE.values(), AWAY, FAILING, HELD, IDLE) for line in re.findall("`raftctl (.*?)`", text)
-    ]
+    texts = [code.entry.advice + code.entry.manual for code in IssueCode]
+    lines = [line for text in (*texts, AWAY, FAILING, HELD, IDLE) for line in re.findall("`raftctl (.*?)`", text)]
     assert lines
     for line in lines:
         command = get_command(app)

@@ -10,8 +10,8 @@ from raftctl.cluster.facts import STALLED_SECONDS, CertificateFacts, MySQLState
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Phase
 from raftctl.notifications import from_history, wording
 from raftctl.notifications.from_history import events_after
-from raftctl.notifications.model import Bookmark, Message, Problem
-from raftctl.notifications.scheduler import Look, QuorumTeller, Teller
+from raftctl.notifications.model import Bookmark, Message, ToldIssue
+from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.status.model import Issue, IssueCode
 from tests.support import member_facts as f
 
@@ -51,10 +51,10 @@ SWITCHOVER = (entry(11, Event.BEGIN_SWITCHOVER, before="db1", member="db2"), *FA
 
 
 class Story:
-    """Shows a teller the cluster over time. A member is silent from when it first gives no answer."""
+    """Shows a scheduler the cluster over time. A member is silent from when it first gives no answer."""
 
-    def __init__(self, teller=None, *, level=Severity.WARNING, me="db2"):
-        self.teller, self.me, self.now, self.messages = teller or Teller(START, level), me, 0.0, []
+    def __init__(self, scheduler=None, *, level=Severity.WARNING, me="db2"):
+        self.scheduler, self.me, self.now, self.messages = scheduler or Scheduler(START, level), me, 0.0, []
         self._silent_since = {}
 
     def show(self, seen, seconds, history=(), *, step=0.5):
@@ -67,7 +67,7 @@ class Story:
             look = Look(
                 me=self.me, now=self.now, at_ms=at_ms, status=seen, history=history, silent=silent, noticed={5: 1.2}
             )
-            self.messages += filter(None, [self.teller.step(look)])
+            self.messages += filter(None, [self.scheduler.step(look)])
             self.now += step
         return [["-" * e.resolved + e.kind for e in message.events] for message in self.messages[told:]]
 
@@ -234,10 +234,10 @@ def test_a_failed_hook_is_told_and_an_event_of_a_later_release_is_info() -> None
 def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_id() -> None:
     first = Story()
     first.show(WITHOUT_DB1, 5, FAILOVER)
-    detail = from_history.as_detail({"mail": first.teller.mark, "chat": START, "hook": first.teller.mark})
+    detail = from_history.as_detail({"mail": first.scheduler.mark, "chat": START, "hook": first.scheduler.mark})
     history = (*FAILOVER, entry(16, Event.NOTIFIED, detail=detail))
     stored = from_history.stored_marks(history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
-    stories = {name: Story(Teller(mark, Severity.WARNING), me="db3") for name, mark in stored.items()}
+    stories = {name: Story(Scheduler(mark, Severity.WARNING), me="db3") for name, mark in stored.items()}
     assert {name: story.show(WITHOUT_DB1, 5, history) for name, story in stories.items()} == {
         "mail": [],
         "hook": [],
@@ -256,12 +256,12 @@ def test_without_a_usable_mark_only_the_last_minute_is_told() -> None:
 
 
 def test_a_problem_that_a_later_release_has_told_ends() -> None:
-    mark = replace(START, problems=(Problem("from-a-later-release", "db9", T0_MS),))
-    assert Story(Teller(mark, Severity.WARNING)).show(HEALTHY, 5) == [["-from-a-later-release"]]
+    mark = replace(START, problems=(ToldIssue("from-a-later-release", "db9", T0_MS),))
+    assert Story(Scheduler(mark, Severity.WARNING)).show(HEALTHY, 5) == [["-from-a-later-release"]]
 
 
 def test_whoever_is_left_tells_of_the_quorum_and_of_writes_that_stop() -> None:
-    alone, story = f.leaderless(f.healthy()), Story(QuorumTeller(), me="db1")
+    alone, story = f.leaderless(f.healthy()), Story(QuorumScheduler(), me="db1")
     assert story.show(status(alone, "db2", "db3"), 3) == [["no-quorum"]]
     fenced = alone | {"db1": f.with_mysql(alone["db1"], f.replica_mysqld(name="db1"))}
     assert story.show(status(fenced, "db2", "db3"), 60) == [["no-quorum"]]
@@ -274,7 +274,7 @@ def test_whoever_is_left_tells_of_the_quorum_and_of_writes_that_stop() -> None:
 
 @pytest.mark.parametrize(("me", "expected"), [("db2", [["no-quorum"]]), ("db3", [])])
 def test_an_election_gets_time_and_then_one_member_tells(me, expected) -> None:
-    seen, story = status(f.leaderless(f.healthy()), "db1"), Story(QuorumTeller(), me=me)
+    seen, story = status(f.leaderless(f.healthy()), "db1"), Story(QuorumScheduler(), me=me)
     assert (story.show(seen, 8), story.show(seen, 60)) == ([], expected)
 
 
@@ -286,3 +286,17 @@ def test_a_server_s_text_adds_no_line_or_markup_and_leaves_room_for_the_id() -> 
     body = wording.body(many)
     assert (len(body) < 1800, body.endswith(many.id), "<!" in body, "\x1b" in body) == (True, True, False, False)
     assert len(wording.body(one).splitlines()) == 5
+
+
+def test_a_lost_member_has_its_consequences_below_it_and_its_advice_once() -> None:
+    state = f.cluster_state(data=("db1", "db2"), witnesses=("w1",))
+    answers = f.cut_off(f.healthy(state=state, leader="db1"), "db2") | {"db2": "no answer"}
+    answers["db1"] = f.with_mysql(answers["db1"], f.primary_mysqld(clients=0))
+    story, seen = Story(), with_issues(f.status_of(members={}, answers=answers), (IssueCode.PAUSED, None))
+    assert story.show(seen, 60) == [["acks-short", "member-unreachable", "paused"]]
+    (message,) = story.messages
+    body, (waits, lost, paused) = wording.body(message), message.events
+    lines = [line.partition(":")[0] for line in body.splitlines()[:3]]
+    assert lines == [f"- {lost.summary}", f"  - {waits.summary}", f"- {paused.summary}"]
+    assert (message.severity, body.count(lost.advice), body.count(paused.advice)) == (Severity.CRITICAL, 1, 1)
+    assert body.count("`raftctl") == 2

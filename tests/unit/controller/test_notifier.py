@@ -12,7 +12,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.controller.notifications import notifier
 from raftctl.controller.notifications.receivers import Receiver
 from raftctl.notifications.model import Bookmark
-from raftctl.notifications.scheduler import Teller
+from raftctl.notifications.scheduler import Scheduler
 from raftctl.notifications.wording import trial
 
 MESSAGES = [trial("orders", f"db{number}", 0) for number in range(5)]
@@ -28,7 +28,7 @@ async def test_a_receiver_that_catches_up_gets_one_entry_for_each_pause(monkeypa
     monkeypatch.setattr(asyncio, "sleep", lambda seconds: pause_ends.wait() if seconds else sleep(0))
     node = Mock(state=ClusterState(), commit=AsyncMock())
     leader = notifier.Notifier(node, [Receiver(name="chat", level=Severity.INFO, send=AsyncMock())])
-    leader._tellers = {"chat": Teller(Bookmark(index=0, serial=0, at_ms=0), Severity.INFO)}
+    leader._schedulers = {"chat": Scheduler(Bookmark(index=0, serial=0, at_ms=0), Severity.INFO)}
 
     def noted() -> list[str]:
         return [call.args[0].why.split()[-1] for call in node.commit.await_args_list]

@@ -7,7 +7,8 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.state import Engine, HistoryEntry
-from raftctl.monitoring.failovers import Failover, FailoverCounter, Failovers, failovers_in
+from raftctl.controller.api.metrics import FailoverCounter, Failovers
+from raftctl.status.history import Failover, failovers_in
 from tests.support.member_facts import cluster_state
 
 

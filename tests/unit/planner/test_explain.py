@@ -125,3 +125,8 @@ def test_explain_is_refused_during_a_change_and_for_unknown_members() -> None:
     assert refused(a_state(), "db9") == [Reason.UNKNOWN_MEMBER]
     assert refused(a_change(Phase.FAILOVER), "db2") == [Reason.CHANGE_UNDER_WAY]
     assert refused(ClusterState(), "db1") == [Reason.NOT_INITIALIZED]
+
+
+def test_without_a_quorum_only_a_primary_that_is_left_is_fenced() -> None:
+    state = a_state(data=2)
+    assert ["fenced" in explained(state, lost).outcome[0] for lost in ("db1", "db2")] == [False, True]

@@ -9,14 +9,14 @@ import pytest
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
-from raftctl.status.advice import ADVICE
-from raftctl.status.build import DirectAnswer
-from raftctl.status.model import Outsider
-from raftctl.web.board import parts, problems
+from raftctl.status.advice import problems
+from raftctl.status.evidence import DirectAnswer
+from raftctl.status.history import LATE_MS
+from raftctl.status.model import Issue, IssueCode, Outsider
+from raftctl.web.board import parts, problem_view
 from raftctl.web.summary import Writes, activity, figures, headline
-from raftctl.web.timeline import LATE_MS, timeline
 from raftctl.web.topology import topology
-from raftctl.web.watch import GAP_MS, Since, after_look, since
+from raftctl.web.watch import GAP_MS, Since, after_look, since, timeline
 from tests.support import member_facts as make
 from tests.support.member_facts import cluster_state, healthy, replace, with_mysql, with_mysql_state, with_state
 
@@ -65,6 +65,11 @@ def test_the_headline_claims_only_what_members_report(answers, writes):
     assert "None" not in f"{headline(found)} {figures(found)} {activity(found)}"
 
 
+def test_a_primary_whose_writes_stall_is_not_said_to_accept_them():
+    stalled = replace(status(healthy()), issues=(Issue(IssueCode.WRITES_STALLED, "db1", ""),))
+    assert headline(stalled).writes is Writes.HINDERED
+
+
 def shape(nodes):
     return {node.name: (node.link and node.link.flow, shape(node.children)) for node in nodes}
 
@@ -98,7 +103,7 @@ def commands(found):
 
 
 def test_every_command_of_the_advice_can_be_copied():
-    for text in (one.format(member="db-1.example.com") for one in ADVICE.values()):
+    for text in (one.entry.advice.format(member="db-1.example.com") for one in IssueCode):
         assert commands(parts(text)) == re.findall("`(raftctl [^`]*)`", text)
     assert commands(parts("it expires. Run: raftctl rotate certificates")) == ["raftctl rotate certificates"]
 
@@ -114,7 +119,8 @@ def test_a_command_that_is_unsafe_to_paste_stays_text(command):
 
 def test_a_users_text_offers_no_command():
     (group,) = problems(status(with_state(healthy(), paused=Pause("run `raftctl failover`", "eve", 5))))[:1]
-    assert commands(group.problems[0].text + group.problems[0].advice) == ["raftctl resume"]
+    shown = problem_view(group)
+    assert commands(shown.causes[0].text + shown.advice) == ["raftctl resume"]
 
 
 def history(*lines):

@@ -1,0 +1,563 @@
+"""The catalogue of the problems that `raftctl status` reports.
+
+A new code needs one entry here, and the line in `issues.py` that raises it. Health, advice, `raftctl check`, messages,
+alert rules and docs/reference/problems.md follow from the entry. Other programs read the codes: never change one."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from typing import Final
+
+from raftctl.cluster.events import Severity
+
+
+class Topic(enum.StrEnum):
+    """What `raftctl check` can be asked about."""
+
+    ALL = "all"
+    QUORUM = "quorum"
+    PRIMARY = "primary"
+    REPLICATION = "replication"
+    LAG = "lag"
+    CONTROLLERS = "controllers"
+
+
+class Urgency(enum.Enum):
+    """For how many seconds an issue must last until a message tells of it."""
+
+    URGENT = 2.5  # a shorter one is not told, such as the restart of a controller
+    TRANSIENT = 30.0  # usual for a while, such as lag
+    NEVER = None  # an event of the history tells it
+
+
+class Wait(enum.Enum):
+    """What must make progress, if the advice is to wait."""
+
+    LEADER = enum.auto()
+    RAFT_LOG = enum.auto()
+    MYSQLD = enum.auto()
+    REPLICATION = enum.auto()
+
+
+class Loss(enum.Enum):
+    """What a cluster can lose with a host, a controller or a mysqld."""
+
+    ITSELF = "this member"
+    ITS_CONTROLLER = "this member's controller"
+    PRIMARY = "the primary"
+    QUORUM = "the quorum"
+    REQUIRED_REPLICAS = "replicas that commits need"
+    SPARE_REPLICAS = "all further replicas"
+    REDUNDANCY = "another member"
+
+
+@dataclasses.dataclass(frozen=True)
+class Entry:
+    """All that raftctl knows about a code. In the texts, "{member}" stands for the member's name."""
+
+    code: str
+    _: dataclasses.KW_ONLY
+    meaning: str
+    severity: Severity = Severity.WARNING  # `info` is planned work: only messages tell it from a warning
+    topics: tuple[Topic, ...] = ()  # besides `all`
+    stops_writes: bool = False
+    hinders_writes: bool = False  # if its member is writable
+
+    advice: str = ""  # "" if the issue's own text says what to do
+    manual: str = ""  # further advice, only for the reference page
+    waits_for: Wait | None = None
+    blocks_return: bool = False  # its member does not return by itself
+
+    revive: str = ""  # only for a code that says that its member is lost: how to get it back
+    follows: tuple[Loss, ...] = ()  # the losses of which it is a consequence
+    on_the_way_back: bool = False  # a member that was lost goes through this, so it gets no message of its own then
+
+    urgency: Urgency = Urgency.TRANSIENT  # a critical issue is always urgent
+    begun: str = ""  # the summaries in messages; by default the words of the code
+    ended: str = ""
+
+    # Give more time to what passes by itself, or follows from an issue that has fired already.
+    alert_after: str | None = ""  # by default, the severity decides; None: no alert
+    alert_unless: str = ""  # a code that silences the alert
+    alert_also: str = ""  # PromQL that fires it too
+
+    @property
+    def is_critical(self) -> bool:
+        return self.severity is Severity.CRITICAL
+
+    @property
+    def message_after_seconds(self) -> float | None:
+        seconds: float | None = (Urgency.URGENT if self.is_critical else self.urgency).value
+        return seconds
+
+    def summary(self, member: str | None) -> str:
+        words = self.code.replace("-", " ")
+        return self.begun.format(member=member or "") or (f"{member}: {words}" if member else words)
+
+
+class IssueCode(enum.StrEnum):
+    entry: Entry
+
+    def __new__(cls, entry: Entry) -> IssueCode:
+        code = str.__new__(cls, entry.code)
+        code._value_, code.entry = entry.code, entry
+        return code
+
+    @property
+    def critical(self) -> bool:
+        return self.entry.is_critical
+
+    # Writes do not work, or are not safe
+    NO_QUORUM = Entry(
+        "no-quorum",
+        meaning="too few controllers reach each other: more than half must. Nothing fails over. The primary stops "
+        "accepting writes after a few seconds, unless enough replicas still receive from it",
+        severity=Severity.CRITICAL,
+        topics=(Topic.QUORUM,),
+        advice="start the missing hosts or their controllers. If they are permanently lost, see `raftctl "
+        "force-members --help`",
+        manual="If they run, repair the network between them",
+        follows=(Loss.QUORUM,),
+        begun="quorum lost",
+        ended="the quorum is back",
+    )
+    NO_PRIMARY = Entry(
+        "no-primary",
+        meaning="no member is the primary now. During a change this is normal, usually for less than a second",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        stops_writes=True,
+        advice="wait some seconds. If there is still no primary, start the members that are down: without them, "
+        "raftctl cannot choose a primary",
+        waits_for=Wait.LEADER,
+        follows=(Loss.PRIMARY, Loss.QUORUM),
+        ended="there is a primary again",
+    )
+    PRIMARY_NOT_WRITABLE = Entry(
+        "primary-not-writable",
+        meaning="the chosen primary does not accept writes",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        stops_writes=True,
+        advice="wait: raftctl repairs or replaces it. If it does not, see `raftctl explain`",
+        waits_for=Wait.LEADER,
+        follows=(Loss.ITSELF, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
+        begun="the primary {member} is not writable",
+        ended="the primary is writable again",
+    )
+    PRIMARY_UNREACHABLE = Entry(
+        "primary-unreachable",
+        meaning="nobody reaches the primary, and no failover has begun: it is paused or off, or no replica can take "
+        "over",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        advice="check its host. If automatic failover is off, run `raftctl failover`. If the host is permanently "
+        "lost, see `raftctl force-members --help`",
+        follows=(Loss.ITSELF,),
+        begun="the primary {member} is unreachable",
+        ended="the primary is reachable again",
+        alert_unless="no-quorum",  # its mysqld may be writing then (rule R14), and no other controller can tell
+    )
+    ACKS_SHORT = Entry(
+        "acks-short",
+        meaning="too few replicas can acknowledge, so writes wait. Also if they are connected, but commits have "
+        "waited for 5 s",
+        severity=Severity.CRITICAL,
+        topics=(Topic.REPLICATION,),
+        stops_writes=True,
+        advice="start the missing replicas, and check the disks of the others. If they run but cannot connect to "
+        "{member}, run `raftctl failover`. To write without them, run `raftctl config set "
+        "durability_policy=available`",
+        manual="A firewall may block the primary's MySQL port",
+        follows=(Loss.REQUIRED_REPLICAS,),
+        begun="writes wait for replicas",
+        ended="writes no longer wait for replicas",
+    )
+    WRITES_STALLED = Entry(
+        "writes-stalled",
+        meaning="writes have begun on the primary, and none has finished for 5 s. raftctl's own test write hangs or "
+        "fails too, or they wait for a global read lock or a locked table",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        stops_writes=True,
+        advice="look at SHOW PROCESSLIST on {member}, and end what holds the writes up. Unless that is a lock or a "
+        "setting, raftctl replaces the primary after 20 s, if automatic failover is on",
+        begun="no write finishes on the primary {member}",
+        ended="writes finish again",
+    )
+    DATA_NOT_REPLICATED = Entry(
+        "data-not-replicated",
+        meaning="the primary has transactions that no replica has and no binary log can deliver, as after loading a "
+        "dump with `gtid_purged`. No failover follows until a replica has them",
+        severity=Severity.CRITICAL,
+        topics=(Topic.REPLICATION,),
+        manual="run `raftctl member rebuild NAME` for one replica after the other",
+    )
+    SEMI_SYNC_OFF = Entry(
+        "semi-sync-off",
+        meaning="MySQL acknowledges writes before a replica has them",
+        severity=Severity.CRITICAL,
+        topics=(Topic.REPLICATION,),
+        advice="wait: its controller turns it on again. If it does not, see `raftctl logs {member}`",
+        waits_for=Wait.MYSQLD,
+    )
+    VIP_MISSING = Entry(
+        "vip-missing",
+        meaning="the primary accepts writes, but applications cannot reach it at the VIP",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        advice="`raftctl doctor` names the fix. If the VIP would work on another member, run `raftctl switchover`",
+    )
+    TWO_WRITABLE = Entry(
+        "two-writable",
+        meaning="two mysqlds accept writes. With semi-sync, at most one of them can acknowledge",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        advice="wait some seconds: only one can commit, and the other becomes read-only. If it does not, run SET "
+        "GLOBAL super_read_only = ON there",
+        waits_for=Wait.MYSQLD,
+        begun="several members are writable",
+        # Prometheus may reach both sides of a network partition. A MySQL group may have several primaries.
+        alert_also="count by (cluster) (raftctl_writable == 1) > 1 unless on (cluster) raftctl_group_members",
+    )
+    TWO_BRANCHES = Entry(
+        "two-branches",
+        meaning="`raftctl force-members` was run for two different groups of survivors. Each group may accept writes",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        manual="choose the group to keep, and run `raftctl force-members NAME... --fence` with its members",
+    )
+    NOT_INITIALIZED = Entry(
+        "not-initialized",
+        meaning="the controllers run, but belong to no cluster",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        manual="run `raftctl bootstrap`",
+    )
+
+    # A member does not take part
+    MEMBER_UNREACHABLE = Entry(
+        "member-unreachable",
+        meaning='this machine does not get an answer from the controller. If the line ends with "Another controller '
+        'still reports contact with NAME", only the connection from this machine is broken',
+        topics=(Topic.CONTROLLERS,),
+        advice="if the controller does not answer at all, check that its host is up and raftctl-controller.service "
+        "runs there; see `raftctl logs {member}`. If the host or its Raft log is lost for good, run `raftctl member "
+        "remove {member}`",
+        manual="If an interrupted `force-members` has stopped the controller, run that command again",
+        revive="check that the host is up and raftctl-controller.service runs",
+        urgency=Urgency.URGENT,
+        begun="{member} is unreachable",
+        ended="{member} is back",
+    )
+    NO_LEADER_CONTACT = Entry(
+        "no-leader-contact",
+        meaning="the controller answers, but the leader does not hear it",
+        topics=(Topic.CONTROLLERS,),
+        advice="check the network between {member} and the other members",
+        manual="Raft's port (8007) must be open in both directions",
+        blocks_return=True,
+        on_the_way_back=True,
+    )
+    MYSQLD_DOWN = Entry(
+        "mysqld-down",
+        meaning="mysqld is not running",
+        topics=(Topic.REPLICATION,),
+        advice="if it does not start again by itself, see `raftctl logs {member}`",
+        manual="If a replica's data are damaged, move the data directory aside, start mysqld on a new one, and run "
+        "`raftctl bootstrap`: the member is then rebuilt",
+        revive="start mysqld, unless it starts again by itself",
+        urgency=Urgency.URGENT,
+        ended="{member} is back",
+    )
+    MYSQLD_UNRESPONSIVE = Entry(
+        "mysqld-unresponsive",
+        meaning="mysqld runs, but does not answer. raftctl replaces such a primary",
+        topics=(Topic.REPLICATION,),
+        advice="check the load, the memory and the disk of its host",
+        revive="check the load, the memory and the disk",
+        urgency=Urgency.URGENT,
+        ended="{member} is back",
+    )
+    MYSQLD_UNKNOWN = Entry(
+        "mysqld-unknown",
+        meaning="the controller has not looked at mysqld yet",
+        topics=(Topic.REPLICATION,),
+        advice="wait some seconds. If the problem remains, see `raftctl logs {member}`",
+        waits_for=Wait.MYSQLD,
+        follows=(Loss.ITS_CONTROLLER,),
+        on_the_way_back=True,
+    )
+    FENCED = Entry(
+        "fenced",
+        meaning="mysqld is read-only on purpose, for example because its controller has lost the majority",
+        topics=(Topic.REPLICATION,),
+        advice="wait: it returns by itself. If it does not, `raftctl member rejoin {member}` says why",
+        waits_for=Wait.MYSQLD,
+        follows=(Loss.ITSELF, Loss.PRIMARY, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
+        on_the_way_back=True,
+    )
+    JOINING = Entry(
+        "joining",
+        meaning="the member is catching up, or tries to",
+        severity=Severity.INFO,
+        topics=(Topic.REPLICATION,),
+        advice="wait: it is catching up",
+        waits_for=Wait.REPLICATION,
+        follows=(Loss.PRIMARY, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
+        on_the_way_back=True,
+        alert_after="5m",
+    )
+    REBUILDING = Entry(
+        "rebuilding",
+        meaning="CLONE replaces the member's data. The line shows the progress, and why the last attempt failed",
+        severity=Severity.INFO,
+        topics=(Topic.REPLICATION,),
+        advice="wait until all data is copied",
+        waits_for=Wait.MYSQLD,
+    )
+    REPLICA_NOT_REPLICATING = Entry(
+        "replica-not-replicating",
+        meaning="replication is not connected, has another source, or has stopped with an error",
+        topics=(Topic.REPLICATION,),
+        advice="if it does not connect again by itself, see `raftctl logs {member}`, or rebuild it: `raftctl member "
+        "rebuild {member}`",
+        manual="`raftctl member rejoin NAME` tries again, and says what else to do",
+        follows=(Loss.PRIMARY,),
+        on_the_way_back=True,
+    )
+    REPLICA_LAGGING = Entry(
+        "replica-lagging",
+        meaning="the replica is more than 10 s behind, not counting its `SOURCE_DELAY`",
+        topics=(Topic.LAG,),
+        advice="look for long transactions, tables without a primary key, or a slow disk",
+        on_the_way_back=True,
+        alert_after="5m",
+    )
+    NOT_IN_SYNC_SET = Entry(
+        "not-in-sync-set",
+        meaning="the replica cannot acknowledge writes or become the primary",
+        topics=(Topic.REPLICATION,),
+        advice="it returns when it has caught up. If it does not, `raftctl member rejoin {member}` says why",
+        waits_for=Wait.REPLICATION,
+        follows=(Loss.ITSELF,),
+        on_the_way_back=True,
+        ended="{member} is back in the sync set",
+        alert_after="5m",
+    )
+    NOT_ACKNOWLEDGING = Entry(
+        "not-acknowledging",
+        meaning="the replica should acknowledge, but does not",
+        topics=(Topic.REPLICATION,),
+        advice="wait: its controller corrects this. If it does not, see `raftctl logs {member}`",
+        waits_for=Wait.MYSQLD,
+        on_the_way_back=True,
+    )
+    ERRANT_TRANSACTIONS = Entry(
+        "errant-transactions",
+        meaning="somebody wrote to this replica directly, and raftctl cannot prove that the transactions changed "
+        "nothing",
+        topics=(Topic.REPLICATION,),
+        advice="save any data that you need, then run `raftctl member rebuild {member}`",
+        manual="`mysqlbinlog` on that host shows the transactions",
+        blocks_return=True,
+        urgency=Urgency.URGENT,
+    )
+    OUTSIDER_ACKNOWLEDGES = Entry(
+        "outsider-acknowledges",
+        meaning="a server that is not a member replicates from this one with semi-sync",
+        advice="on that server, turn rpl_semi_sync_replica_enabled off, also in its option file, and restart its I/O "
+        "thread",
+        urgency=Urgency.URGENT,
+        begun="{member}: an outsider uses semi-sync",
+    )
+    UNFIT = Entry(
+        "unfit",
+        meaning="the member has a filter or had one, has another member's `server_uuid` or `server_id`, or could not "
+        "take over. It neither acknowledges nor is promoted",
+        topics=(Topic.REPLICATION,),
+        manual="do what the line says",
+        urgency=Urgency.URGENT,
+    )
+    ACKNOWLEDGEMENTS_FORGOTTEN = Entry(
+        "acknowledgements-forgotten",
+        meaning="this replica holds less than it did, for example after `RESET REPLICA`, or its host lost power with "
+        "`acknowledge_from: memory`. Its last acknowledged writes may be gone, so a failover does not rely on it",
+        manual="nothing: it catches up. If the primary is down, start it, or see `raftctl failover --help`",
+        on_the_way_back=True,
+    )
+    ROWS_MISSING = Entry(
+        "rows-missing",
+        meaning="a rebuild has emptied tables that do not use InnoDB, you have removed a filter that all members had, "
+        "or `SET GLOBAL gtid_purged` has skipped transactions. The member is promoted only as a last resort",
+        topics=(Topic.REPLICATION,),
+        manual="convert such tables on the primary, then run `raftctl member rebuild NAME`",
+        urgency=Urgency.URGENT,
+    )
+    DATA_DAMAGED = Entry(
+        "data-damaged",
+        meaning="InnoDB reports damaged data",
+        topics=(Topic.PRIMARY, Topic.REPLICATION),
+        advice="wait: raftctl rebuilds it once another member is the primary. Check the disk and memory of its host",
+        waits_for=Wait.MYSQLD,
+        urgency=Urgency.NEVER,
+    )
+    NOT_A_MEMBER = Entry(
+        "not-a-member",
+        meaning="in the inventory, but not in the cluster",
+        topics=(Topic.CONTROLLERS,),
+        advice="run `raftctl member add {member}`, or remove it from the inventory",
+    )
+    NOT_A_VOTER = Entry(
+        "not-a-voter",
+        meaning="a new member that has not caught up with the controllers' log yet, or a host that `force-members` "
+        "excluded",
+        severity=Severity.INFO,
+        advice="wait: it will vote as soon as it has caught up",
+        manual="If it does not run, start it, or run `raftctl member remove NAME`",
+        waits_for=Wait.RAFT_LOG,
+        follows=(Loss.ITS_CONTROLLER,),
+        alert_after="5m",
+    )
+    LEAVING = Entry(
+        "leaving",
+        meaning="the member is being removed",
+        severity=Severity.INFO,
+        advice="wait, or run `raftctl member rejoin {member}` to keep it",
+        waits_for=Wait.LEADER,
+        alert_after="5m",
+    )
+
+    # Something needs attention soon
+    ACTION_FAILING = Entry(
+        "action-failing",
+        meaning="the primary accepts writes, but its controller repeats an action in vain",
+        topics=(Topic.PRIMARY,),
+        advice="remove the cause of the error; see `raftctl logs {member}`",
+    )
+    SINGLE_POINT_OF_FAILURE = Entry(
+        "single-point-of-failure",
+        meaning="the loss of this member would stop writes, although your configuration should survive it",
+        topics=(Topic.REPLICATION,),
+        advice="repair the members that this line names. `raftctl explain {member}` shows the steps",
+        follows=(Loss.REDUNDANCY,),
+        alert_after="5m",
+    )
+    PATH_FAILS = Entry(
+        "path-fails",
+        meaning="in a rehearsal, another member could not replicate from this one, raftctl's login or test write has "
+        "failed there, or a schema is `READ ONLY` there and not on the primary. A failover promotes it last",
+        topics=(Topic.REPLICATION,),
+        manual="open the port, or remove the cause that the line names. raftctl repairs its own accounts",
+    )
+    DATA_KEPT = Entry(
+        "data-kept",
+        meaning="before a rebuild, raftctl has kept committed transactions that the cluster lacks",
+        topics=(Topic.REPLICATION,),
+        manual="copy what you need to the primary, then run the command in the line",
+    )
+    VIP_NOT_READY = Entry(
+        "vip-not-ready",
+        meaning="the VIP would not work on this member. It can still become the primary",
+        topics=(Topic.PRIMARY,),
+        advice="repair this before {member} becomes the primary: `raftctl doctor` names the fix",
+    )
+    DURABILITY_LOWERED = Entry(
+        "durability-lowered",
+        meaning="writes wait for fewer replicas than configured, because some are missing and `durability_policy` is "
+        "`available`",
+        advice="start the missing replicas: raftctl then restores the configured durability",
+        follows=(Loss.SPARE_REPLICAS,),
+        urgency=Urgency.URGENT,
+    )
+    WRITES_UNPROTECTED = Entry(
+        "writes-unprotected",
+        meaning="only the primary has a `binlog_do_db` or `binlog_ignore_db` filter, so some writes reach no replica",
+        topics=(Topic.REPLICATION,),
+        advice="remove the option and restart mysqld on {member}. Then rebuild the replicas",
+        urgency=Urgency.URGENT,
+    )
+    HELD_BACK = Entry(
+        "held-back",
+        meaning="the leader postpones a failover or another change",
+        advice="if this lasts, remove the cause: the leader then continues by itself",
+        manual="If the cause is `failover.cooldown`, wait or run `raftctl failover`",
+        follows=(Loss.PRIMARY, Loss.REQUIRED_REPLICAS),
+        begun="a change is held back",
+    )
+    QUORUM_UNKNOWN = Entry(
+        "quorum-unknown",
+        meaning="raftctl asked no controller: you used `--via direct`, or this machine has no certificates of the "
+        "cluster",
+        manual="omit `--via direct`, run `raftctl bootstrap`, or copy the certificates",
+        alert_after=None,  # it is about the machine that runs a command
+    )
+    PAUSED = Entry(
+        "paused",
+        meaning="`raftctl pause` has suspended automatic failover",
+        advice="run `raftctl resume` when the work is done",
+        urgency=Urgency.URGENT,
+        begun="automatic failover is paused",
+        ended="automatic failover is resumed",
+        alert_after="1h",  # somebody wanted it, and may have forgotten it
+    )
+    CHANGE_UNDER_WAY = Entry(
+        "change-under-way",
+        meaning="a change of primary has begun, and is not finished",
+        topics=(Topic.PRIMARY,),
+        advice="wait some seconds; `raftctl history` shows the steps",
+        waits_for=Wait.LEADER,
+        follows=(Loss.ITSELF, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
+        urgency=Urgency.NEVER,
+    )
+    DISK_FULL = Entry(
+        "disk-full",
+        meaning="mysqld waits for space. A primary is replaced after 5 s",
+        topics=(Topic.REPLICATION,),
+        hinders_writes=True,
+        advice="free some space there: mysqld then continues by itself",
+        blocks_return=True,
+        urgency=Urgency.URGENT,
+    )
+    DISK_STALLED = Entry(
+        "disk-stalled",
+        meaning="the disk does not complete writes. A primary is replaced after 5 s",
+        topics=(Topic.REPLICATION,),
+        hinders_writes=True,
+        advice="check the disk, the RAID controller or the storage network of its host",
+        blocks_return=True,
+        urgency=Urgency.URGENT,
+    )
+    CONNECTIONS_USED_UP = Entry(
+        "connections-used-up",
+        meaning="mysqld refuses clients (`max_connections`). If the replicas cannot connect either, writes wait, and "
+        "a failover follows",
+        topics=(Topic.PRIMARY,),
+        hinders_writes=True,
+        advice="end idle sessions, or raise max_connections",
+    )
+    CERTIFICATE_EXPIRES = Entry(
+        "certificate-expires",
+        meaning="a certificate has less than 90 days left, or has expired",
+        topics=(Topic.CONTROLLERS,),
+        manual="run the command in the line",
+        urgency=Urgency.URGENT,
+    )
+    MYSQLD_CERTIFICATE = Entry(
+        "mysqld-certificate",
+        meaning="replicas cannot verify mysqld's certificate",
+        topics=(Topic.REPLICATION,),
+        manual="renew it, and run `ALTER INSTANCE RELOAD TLS`. If MySQL made it itself, delete `ca.pem`, "
+        "`server-cert.pem` and `server-key.pem` in the data directory, and restart mysqld. The replicas accept the "
+        "new certificate by themselves",
+        urgency=Urgency.URGENT,
+    )
+
+
+_ENTRIES: Final = {code.entry.code: code.entry for code in IssueCode}
+
+
+def entry_of(code: str) -> Entry:
+    """Look up a stored code. One from a later release counts as a warning."""
+    return _ENTRIES.get(code) or Entry(code, meaning="")
