@@ -20,7 +20,7 @@ from raftctl.cluster.state import Engine, Member, MemberRole
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
 from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
-from raftctl.monitoring.alerts import alert_of
+from raftctl.monitoring.prometheus import alert_of
 from raftctl.mysql.requirements.row import Requirement
 from raftctl.mysql.requirements.table import sections
 from raftctl.mysql.server_config import member_settings, render

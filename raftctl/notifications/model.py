@@ -1,15 +1,17 @@
-"""Events and messages. Other programs read them as JSON: add fields, never rename them."""
+"""Events, messages and their plain text. Other programs read events as JSON: add fields, never rename them."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.events import Severity
+from raftctl.cluster.maintenance import utc
 from raftctl.status.advice import Problem
+from raftctl.status.model import Issue
 
 # Kinds besides those of the history and the codes of the issues
 FAILOVER: Final = "failover"
@@ -17,6 +19,10 @@ SWITCHOVER: Final = "switchover"
 TEST: Final = "test"
 
 RANK: Final = {Severity.INFO: 0, Severity.WARNING: 1, Severity.CRITICAL: 2}
+
+TITLE_LENGTH_MAX: Final = 200
+LINE_LENGTH_MAX: Final = 500
+EVENTS_LENGTH_MAX: Final = 1400  # WeCom takes 2048 bytes in all
 
 
 class Occurrence(msgspec.Struct, frozen=True, kw_only=True):
@@ -100,3 +106,86 @@ def span(seconds: float) -> str:
         if seconds >= 2 * size:
             return f"{seconds / size:.0f} {unit}"
     return f"{max(seconds, 0.1):.1f} s" if seconds < 10 else f"{seconds:.0f} s"
+
+
+# --- as plain text ------------------------------------------------------------------------------------
+
+
+def title(message: Message) -> str:
+    first = dict.fromkeys(event.summary for event in message.events[:2])
+    more = f" (+{len(message.events) - 2})" if len(message.events) > 2 else ""
+    label = (message.severity or "resolved").upper()
+    return _line(f"[{message.situation.cluster}] {label}: {'; '.join(first)}{more}", TITLE_LENGTH_MAX)
+
+
+def body(message: Message) -> str:
+    """Say what has happened, how things stand, and what to do."""
+    happened: list[str] = []
+    to_do: list[str] = []
+    lines = list(_lines(message))
+    for number, (line, advice) in enumerate(lines):
+        if sum(map(len, (*happened, *to_do, line, *advice))) > EVENTS_LENGTH_MAX:
+            happened.append(f"- and {len(lines) - number} more: see `raftctl status` and `raftctl history`")
+            break
+        happened.append(line)
+        to_do += advice
+    signature = f"{message.events[0].at}, from {message.situation.reported_by}, id {message.id}"
+    now = [] if message.events[0].kind == TEST else [f"Now: {' '.join(_standing(message.situation))}"]
+    return "\n".join([*happened, "", *now, *to_do, signature])
+
+
+def _lines(message: Message) -> Iterator[tuple[str, list[str]]]:
+    """Yield each line with its advice. The events of one problem stand together, and have its advice once."""
+
+    def told(event: Occurrence) -> str:
+        return _line(f"- {event.summary}: {event.text}" if event.text else f"- {event.summary}")
+
+    def to_do(members: str | None, advice: str) -> list[str]:
+        return [_line(f"To do ({members or 'cluster'}): {advice}")] if advice else []
+
+    lost = next((problem for problem in message.problems if len(problem.issues) > 1), Problem((), (), ""))
+    issues: dict[object, Issue] = {(issue.code, issue.member): issue for issue in lost.issues}
+    # Neither the end of an issue has advice, nor an entry of the history with the name of a code.
+    own = {issues[key]: one for one in message.events if one.advice and (key := (one.kind, one.member)) in issues}
+    for event in message.events:
+        if event not in own.values():
+            yield told(event), to_do(event.member, event.advice)
+        elif event is next(iter(own.values())):
+            for number, issue in enumerate(issues.values()):
+                if issue in own or not issue.code.critical:  # the scheduler decides when that is told
+                    line = told(own[issue]) if issue in own else _line(f"- {issue.code.entry.summary(issue.member)}")
+                    indent = "  " if issue in lost.consequences else ""
+                    yield indent + line, [] if number else to_do(lost.members, lost.advice)
+
+
+def trial(cluster: str, sender: str, at_ms: int) -> Message:
+    """Return the message of `raftctl notify test`."""
+    event = Occurrence(
+        id=make_id(TEST, cluster, sender, at_ms),
+        kind=TEST,
+        severity=Severity.INFO,
+        at=utc(at_ms),
+        summary=f"test message from {sender}",
+        text="somebody ran `raftctl notify test`. There is nothing to do",
+    )
+    return Message((event,), Situation(cluster=cluster, reported_by=sender))
+
+
+def _standing(situation: Situation) -> Iterator[str]:
+    primary, at_risk, tolerated = situation.primary, situation.transactions_at_risk, situation.failures_tolerated
+    if situation.accepts_writes is None:
+        yield f"{situation.reported_by} cannot tell whether {primary or 'a primary'} accepts writes."
+    else:
+        yield f"{primary} is the primary and accepts writes." if situation.accepts_writes else "Writes have stopped."
+    if at_risk is not None:
+        yield f"Transactions at risk if {primary} is lost: {at_risk}." if at_risk else "No transaction is at risk."
+    if tolerated == 0:
+        yield "One more failure can stop writes."
+    elif tolerated is not None:
+        yield f"The cluster tolerates {tolerated} more failure{'' if tolerated == 1 else 's'}."
+
+
+def _line(text: str, length_max: int = LINE_LENGTH_MAX) -> str:
+    """Servers and users write parts of the text. They cannot add lines, or a chat's markup such as `<!channel>`."""
+    text = " ".join("".join(c if c.isprintable() else " " for c in text).replace("<", "< ").split())
+    return text if len(text) <= length_max else f"{text[: length_max - 3]}..."

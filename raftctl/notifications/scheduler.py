@@ -15,10 +15,9 @@ from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import STALLED_SECONDS
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import HistoryEntry, MemberRole
-from raftctl.notifications import from_status as issues
-from raftctl.notifications.from_history import events_after
-from raftctl.notifications.from_status import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key
+from raftctl.notifications import occurrences
 from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
+from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key, events_after
 from raftctl.status.advice import problems
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
@@ -89,7 +88,7 @@ class Scheduler:
 
     def step(self, look: Look) -> Message | None:
         """Return the message that is due. `look` must be from a leader with a quorum."""
-        now, found = look.now, issues.by_key(look.status)
+        now, found = look.now, occurrences.by_key(look.status)
         told = {(problem.code, problem.member): problem for problem in self.mark.problems}
         self._seen = {key: self._seen.get(key, now) for key in found}
         self._seen |= {k: now - look.silent.get(k[1], 0.0) for k in found if k[0] == IssueCode.MEMBER_UNREACHABLE}
@@ -113,13 +112,13 @@ class Scheduler:
         beginning = [key for key, at in begins.items() if at <= now or _goes_along(key, look, events, is_critical)]
         basis = look.status.cluster, look.status.incarnation, self.mark.serial
         new = {key: ToldIssue(*key, look.wall_ms(self._seen[key])) for key in beginning}
-        events += [issues.begun(found[key], look.status, new[key].since_ms, basis=basis) for key in beginning]
+        events += [occurrences.begun(found[key], look.status, new[key].since_ms, basis=basis) for key in beginning]
         for key in reminded:
-            event = issues.begun(found[key], look.status, told[key].since_ms, basis=basis)
-            events.append(issues.still_there(event, (look.at_ms - told[key].since_ms) / 1000))
+            event = occurrences.begun(found[key], look.status, told[key].since_ms, basis=basis)
+            events.append(occurrences.still_there(event, (look.at_ms - told[key].since_ms) / 1000))
         for key in sorted(ending):
             at_ms = look.wall_ms(self._gone.get(key, now))
-            events.append(issues.ended(told.pop(key), look.status, at_ms, basis=basis))
+            events.append(occurrences.ended(told.pop(key), look.status, at_ms, basis=basis))
             self._flaps.ended(key, now)
         message = self._message(events, look)
         self.mark = Bookmark(
@@ -162,7 +161,7 @@ class Scheduler:
             elif full_since and code in (IssueCode.DISK_FULL, IssueCode.ACKS_SHORT):
                 due[code, member] = min(full_since) + FULL_DISK_SECONDS
             elif not is_consequence and not (code == IssueCode.SINGLE_POINT_OF_FAILURE and is_short):
-                seconds = BRIEF_SECONDS if code in URGENT else issues.TRANSIENT_SECONDS
+                seconds = BRIEF_SECONDS if code in URGENT else occurrences.TRANSIENT_SECONDS
                 due[code, member] = self._seen[code, member] + seconds
         return due
 
@@ -205,7 +204,9 @@ class Scheduler:
         if all(RANK[event.severity] < level for event in events):
             return None
         shown = [e for e in events if RANK[e.severity] >= min(level, RANK[Severity.WARNING]) or e.kind == SWITCHOVER]
-        return Message(tuple(sorted(shown, key=_order)), issues.situation(look.status, look.me), problems(look.status))
+        return Message(
+            tuple(sorted(shown, key=_order)), occurrences.situation(look.status, look.me), problems(look.status)
+        )
 
 
 def _only_lacks_its_controller(key: Key, look: Look) -> bool:
@@ -250,7 +251,7 @@ class QuorumScheduler:
 
     def step(self, look: Look) -> Message | None:
         """Return the message that is due."""
-        situation = issues.situation(look.status, look.me)
+        situation = occurrences.situation(look.status, look.me)
         event = self._back(look, situation) if look.status.quorum.ok else self._lost(look, situation)
         return Message((event,), situation, problems(look.status)) if event else None
 
@@ -274,7 +275,7 @@ class QuorumScheduler:
             return None
         basis = (*self._basis, len(self._writes), situation.accepts_writes)
         self._writes.append(situation.accepts_writes)
-        event = issues.begun(issues.by_key(status)[_NO_QUORUM], status, self.problem.since_ms, basis=basis)
+        event = occurrences.begun(occurrences.by_key(status)[_NO_QUORUM], status, self.problem.since_ms, basis=basis)
         text = f"{event.text}. Without a quorum there is no failover."
         if missing:
             text += f" {look.me} does not reach {', '.join(missing)}."
@@ -290,9 +291,9 @@ class QuorumScheduler:
         if self.problem is None:
             return None
         self._back_at = look.now if self._back_at is None else self._back_at
-        resuming = 0.0 if situation.accepts_writes else issues.TRANSIENT_SECONDS
+        resuming = 0.0 if situation.accepts_writes else occurrences.TRANSIENT_SECONDS
         if look.now - self._back_at < max(resuming, self._flaps.quiet_seconds(_NO_QUORUM, look.now)):
             return None
         problem, self.problem = self.problem, None
         self._flaps.ended(_NO_QUORUM, look.now)
-        return issues.ended(problem, look.status, look.wall_ms(self._back_at), basis=self._basis)
+        return occurrences.ended(problem, look.status, look.wall_ms(self._back_at), basis=self._basis)

@@ -20,7 +20,6 @@ from raftctl.status.advice import Problem, problems
 from raftctl.status.model import ClusterStatus, Health, MemberRow
 from raftctl.waiting import Deadline
 from raftctl.web import summary
-from raftctl.web.topology import Node, topology
 from raftctl.web.watch import (
     OVERVIEW_SECONDS,
     Item,
@@ -118,7 +117,7 @@ class Shown(msgspec.Struct, frozen=True):
     activity: list[str]
     problems: list[ProblemView]
     remarks: list[str]
-    topology: list[Node]
+    topology: list[summary.Node]
     members: list[MemberRow]
     losses: Losses
     history: HistoryView
@@ -218,7 +217,7 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
         activity=summary.activity(status),
         problems=[problem_view(one) for one in problems(status)],
         remarks=[text for remark in remarks for text in remark(status)],
-        topology=topology(status),
+        topology=summary.topology(status),
         members=[_without_gtids(row) for row in status.members],
         losses=_losses(watch, status),
         history=HistoryView(version, history.items if history and version != history_version else None, reading.error),

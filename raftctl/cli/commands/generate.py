@@ -163,9 +163,9 @@ def alerts(options: Options) -> None:
 
     Example: raftctl generate alerts
     """
-    from raftctl.monitoring.alerts import HEADER, rules
+    from raftctl.monitoring.prometheus import RULES_HEADER, rules
 
-    _print(rules(), HEADER, options)
+    _print(rules(), RULES_HEADER, options)
 
 
 @app.command("grafana")

@@ -76,7 +76,7 @@ def _from_here(cluster: ClusterInventory, wanted: Receivers) -> list[Result]:
 
     from raftctl.controller.notifications.receivers import send_to_all
     from raftctl.inventory.notify_settings import url_name
-    from raftctl.notifications.wording import trial
+    from raftctl.notifications.model import trial
 
     here = socket.gethostname()
     errors = send_to_all(wanted.urls, trial(cluster.name, here, int(time.time() * 1000)))

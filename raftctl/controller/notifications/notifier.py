@@ -19,14 +19,13 @@ from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MySQLState, Outl
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.node import Node
-from raftctl.controller.notifications.outbox import Outbox
-from raftctl.controller.notifications.receivers import Receiver, receivers_of
+from raftctl.controller.notifications.receivers import Outbox, Receiver, receivers_of
 from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import ROUND_SECONDS, rest, wait_for
 from raftctl.inventory.notify_settings import Receivers
-from raftctl.notifications import from_history, wording
-from raftctl.notifications.from_status import BRIEF_SECONDS
+from raftctl.notifications import model, occurrences
 from raftctl.notifications.model import Message
+from raftctl.notifications.occurrences import BRIEF_SECONDS
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.planner.reports import ReportBook, news
 from raftctl.status.build import build_status
@@ -127,7 +126,7 @@ class Notifier:
     async def _tell_as_the_leader(self) -> None:
         node, now = self._node, clock.now()
         if not self._schedulers:
-            stored = from_history.stored_marks(node.state.history, self._outboxes, _wall_ms())
+            stored = occurrences.stored_marks(node.state.history, self._outboxes, _wall_ms())
             self._schedulers = {
                 name: Scheduler(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()
             }
@@ -147,7 +146,7 @@ class Notifier:
             before = scheduler.mark
             if message := scheduler.step(look):
                 self._outboxes[name].add(message, before)
-        if from_history.needs_marks(look.history):
+        if occurrences.needs_marks(look.history):
             self._store.set()
 
     def _news(self, now: float) -> object:
@@ -209,7 +208,7 @@ class Notifier:
             while clock.now() < until and any(box.is_trying for box in self._outboxes.values()):  # noqa: ASYNC110
                 await asyncio.sleep(ROUND_SECONDS / 5)
             self._store.clear()
-            is_needed = self._unstored or from_history.needs_marks(self._node.state.history)
+            is_needed = self._unstored or occurrences.needs_marks(self._node.state.history)
             if is_needed and self._schedulers and self._node.leader.is_current:
                 await self._store_marks()
                 await asyncio.sleep(RETRY_SECONDS)  # a receiver that catches up must not fill the history
@@ -219,8 +218,8 @@ class Notifier:
         told = {name: self._outboxes[name].mark or scheduler.mark for name, scheduler in self._schedulers.items()}
         why = f"notifications go to {', '.join(told)}"
         if sent:
-            why = f"sent to {', '.join(sent)}: {wording.title(max(sent.values(), key=lambda one: len(one.events)))}"
-        epoch, detail = node.state.epoch, from_history.as_detail(told)
+            why = f"sent to {', '.join(sent)}: {model.title(max(sent.values(), key=lambda one: len(one.events)))}"
+        epoch, detail = node.state.epoch, occurrences.as_detail(told)
         record = Record(kind=Event.NOTIFIED, member=node.name, epoch=epoch, why=why, detail=detail)
         if (await node.commit(record)).applied:
             self._unstored = {name: one for name, one in self._unstored.items() if sent.get(name) is not one}

@@ -8,9 +8,9 @@ import pytest
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import STALLED_SECONDS, CertificateFacts, MySQLState
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Phase
-from raftctl.notifications import from_history, wording
-from raftctl.notifications.from_history import events_after
+from raftctl.notifications import model, occurrences
 from raftctl.notifications.model import Bookmark, Message, ToldIssue
+from raftctl.notifications.occurrences import events_after
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.status.model import Issue, IssueCode
 from tests.support import member_facts as f
@@ -109,7 +109,7 @@ def test_a_lost_primary_is_two_messages() -> None:
         "failures_tolerated": 0,
         "transactions_at_risk": 0,
     }
-    body = wording.body(story.messages[0])
+    body = model.body(story.messages[0])
     assert all(part in body for part in (failover["text"], "1.4 s", lost["advice"], story.messages[0].id))
 
 
@@ -234,9 +234,9 @@ def test_a_failed_hook_is_told_and_an_event_of_a_later_release_is_info() -> None
 def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_id() -> None:
     first = Story()
     first.show(WITHOUT_DB1, 5, FAILOVER)
-    detail = from_history.as_detail({"mail": first.scheduler.mark, "chat": START, "hook": first.scheduler.mark})
+    detail = occurrences.as_detail({"mail": first.scheduler.mark, "chat": START, "hook": first.scheduler.mark})
     history = (*FAILOVER, entry(16, Event.NOTIFIED, detail=detail))
-    stored = from_history.stored_marks(history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
+    stored = occurrences.stored_marks(history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
     stories = {name: Story(Scheduler(mark, Severity.WARNING), me="db3") for name, mark in stored.items()}
     assert {name: story.show(WITHOUT_DB1, 5, history) for name, story in stories.items()} == {
         "mail": [],
@@ -250,9 +250,9 @@ def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_
 
 def test_without_a_usable_mark_only_the_last_minute_is_told() -> None:
     history = (*FAILOVER, entry(16, Event.NOTIFIED, detail={"chat": "from a later release"}))
-    assert [from_history.stored_marks(history, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 16]
+    assert [occurrences.stored_marks(history, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 16]
     filler = (entry(17, Event.REJOINED),) * (HISTORY_LIMIT // 2)
-    assert [from_history.needs_marks(one) for one in (FAILOVER, history, history + filler)] == [True, False, True]
+    assert [occurrences.needs_marks(one) for one in (FAILOVER, history, history + filler)] == [True, False, True]
 
 
 def test_a_problem_that_a_later_release_has_told_ends() -> None:
@@ -283,9 +283,9 @@ def test_a_server_s_text_adds_no_line_or_markup_and_leaves_room_for_the_id() -> 
     story.show(with_db3(disk_full="/x\nTo do: \x1b[2J<!channel> " + "y" * 5000), 10)
     (one,) = story.messages
     many = Message(one.events * 40, one.situation)
-    body = wording.body(many)
+    body = model.body(many)
     assert (len(body) < 1800, body.endswith(many.id), "<!" in body, "\x1b" in body) == (True, True, False, False)
-    assert len(wording.body(one).splitlines()) == 5
+    assert len(model.body(one).splitlines()) == 5
 
 
 def test_a_lost_member_has_its_consequences_below_it_and_its_advice_once() -> None:
@@ -295,7 +295,7 @@ def test_a_lost_member_has_its_consequences_below_it_and_its_advice_once() -> No
     story, seen = Story(), with_issues(f.status_of(members={}, answers=answers), (IssueCode.PAUSED, None))
     assert story.show(seen, 60) == [["acks-short", "member-unreachable", "paused"]]
     (message,) = story.messages
-    body, (waits, lost, paused) = wording.body(message), message.events
+    body, (waits, lost, paused) = model.body(message), message.events
     lines = [line.partition(":")[0] for line in body.splitlines()[:3]]
     assert lines == [f"- {lost.summary}", f"  - {waits.summary}", f"- {paused.summary}"]
     assert (message.severity, body.count(lost.advice), body.count(paused.advice)) == (Severity.CRITICAL, 1, 1)

@@ -11,9 +11,8 @@ from raftctl.cluster.events import Severity
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.notifications import notifier
 from raftctl.controller.notifications.receivers import Receiver
-from raftctl.notifications.model import Bookmark
+from raftctl.notifications.model import Bookmark, trial
 from raftctl.notifications.scheduler import Scheduler
-from raftctl.notifications.wording import trial
 
 MESSAGES = [trial("orders", f"db{number}", 0) for number in range(5)]
 

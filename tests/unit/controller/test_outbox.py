@@ -6,11 +6,10 @@ import json
 
 from raftctl.cluster.events import Severity
 from raftctl.cluster.state import ClusterState
-from raftctl.controller.notifications import outbox
+from raftctl.controller.notifications import receivers
 from raftctl.controller.notifications.receivers import Receiver, receivers_of
 from raftctl.inventory.notify_settings import Receivers
-from raftctl.notifications.model import Bookmark, Message
-from raftctl.notifications.wording import trial
+from raftctl.notifications.model import Bookmark, Message, trial
 from tests.support.hook_programs import a_program, hooks_of, lines_of
 
 FIRST, SECOND, THIRD = (trial("orders", "db1", ms) for ms in range(3))
@@ -20,7 +19,7 @@ MARKS = [Bookmark(index=number, serial=number, at_ms=0) for number in range(2)]
 class Post:
     def __init__(self, *refused, receiver=None):
         self.refused, self.got, self.errors, self.now = list(refused), [], [], 0.0
-        self.box = outbox.Outbox(
+        self.box = receivers.Outbox(
             receiver=receiver or Receiver(name="chat", level=Severity.INFO, send=self._send),
             delivered=self.got.append,
             failing=self.errors.append,
@@ -52,11 +51,11 @@ async def test_messages_arrive_in_order_after_an_outage_that_is_reported_once() 
 async def test_a_message_that_is_always_refused_is_overtaken_and_at_last_given_up() -> None:
     post = Post(FIRST)
     post.add(FIRST, SECOND)
-    await post.rounds(outbox.FAILURES_IN_ORDER - 1)
+    await post.rounds(receivers.FAILURES_IN_ORDER - 1)
     assert post.got == []
     await post.rounds(1)
     assert (post.got, post.box.mark) == ([SECOND], MARKS[0])
-    post.now = outbox.KEEP_SECONDS
+    post.now = receivers.KEEP_SECONDS
     await post.rounds(1)
     assert post.box.mark is None
 
@@ -66,7 +65,7 @@ async def test_a_new_leader_takes_over_all_but_the_messages_about_the_quorum() -
     post.add(FIRST)
     post.box.add(THIRD)
     post.box.leave_to_the_leader()
-    await post.rounds(outbox.FAILURES_IN_ORDER)
+    await post.rounds(receivers.FAILURES_IN_ORDER)
     assert (post.got, post.box.mark, post.errors) == ([], None, ["chat: refused"])
 
 

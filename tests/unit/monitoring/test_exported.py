@@ -15,8 +15,8 @@ from raftctl.cluster.facts import MySQLState, Outlook
 from raftctl.cluster.state import Pause
 from raftctl.controller.api import metrics, routes
 from raftctl.controller.api.metrics import Failovers
-from raftctl.monitoring.alerts import rules
 from raftctl.monitoring.grafana import dashboard
+from raftctl.monitoring.prometheus import rules
 from raftctl.status.history import Failover
 from raftctl.status.model import IssueCode
 from tests.support.api_server import OPERATOR, asking, serving
