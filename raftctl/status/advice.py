@@ -52,8 +52,10 @@ class Problem:
 
 def problems(status: ClusterStatus) -> list[Problem]:
     """Put each issue into exactly one problem. The critical ones come first, then the lost members."""
-    # A member that the leader still hears is not lost: only this machine does not reach it.
-    heard = {(IssueCode.MEMBER_UNREACHABLE, row.name) for row in status.members if row.leader_contact}
+    # A member that the leader still hears is not lost: only this machine does not reach it. But a connection outlasts a
+    # silent host by some seconds, so it proves nothing for a member that has left the sync set.
+    rows = [row for row in status.members if row.leader_contact and (row.in_sync_set or row.role != MemberRole.DATA)]
+    heard = {(IssueCode.MEMBER_UNREACHABLE, row.name) for row in rows}
     causes = tuple(one for one in status.issues if one.code.entry.revive and (one.code, one.member) not in heard)
     found = [_lost_members(causes, status)] if causes and not status.unasked else []
     others = [issue for issue in status.issues if not (found and issue in found[0].issues)]
@@ -130,9 +132,8 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
     if row := next((row for row in lost.values() if row.raft.state is None), None):
         remove = f"If {row.name} or its Raft log is lost for good, run `raftctl member remove {row.name}`"
         return f"{logs}. {remove}" if row.via else remove  # its mysqld answers, so the host has logs to read
-    if status.primary and all(
-        row.mysql and row.mysql.state == MySQLState.DOWN and not row.in_sync_set for row in lost.values()
-    ):
+    are_down = all(row.mysql and row.mysql.state == MySQLState.DOWN for row in lost.values())
+    if are_down and status.primary and not any(row.in_sync_set for row in lost.values()):
         return f"If it does not start, see its error log{START_AFRESH}"
     return logs
 

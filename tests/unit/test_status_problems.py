@@ -41,6 +41,7 @@ BROKEN = f.replica_mysqld(name="db3", applier_error="duplicate key")
 FORCE = "force-members --help"
 ONE_CAUSE = {
     "replica": (without(SHRUNK, "db3"), "member remove db3"),
+    "still connected": (SHRUNK | {"db3": "timed out"}, "member remove db3"),
     "witness": (without(healthy(data=("db1", "db2"), witnesses=("w1",)), "w1"), "member remove w1"),
     "primary": (without(ORPHANED, "db1"), "failover"),
     "in a failover": (without(f.with_state(ORPHANED, primary="", phase=Phase.FAILOVER), "db1"), "logs db1"),
