@@ -11,7 +11,7 @@ import sys
 import time
 import traceback
 
-from tests.simulation.schedule import Outcome, simulate
+from tests.simulation.raft.schedule import Outcome, simulate
 
 
 def report(outcomes: list[Outcome], took: float) -> None:

@@ -3,7 +3,7 @@
 The decisions are the production code.
 
 It covers changes of the sync set and of k, acknowledgements, crashes, power cuts and failovers. A server is only a few
-fields. The random model (`cluster_model_world`) covers the rest: torn relay logs, reordered messages, abandoned
+fields. The random model (`cluster.world`) covers the rest: torn relay logs, reordered messages, abandoned
 statements, time. All delays are as bad as possible: a member that takes no step is slow, a lease never ends, and every
 waiting time is over at once.
 
@@ -34,8 +34,8 @@ from raftctl.planner.semi_sync import local
 from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView, Seen, proof, receives
-from tests.simulation.cluster_model_mysqld import REFUSED, Violation
-from tests.simulation.cluster_model_world import Rules
+from tests.simulation.cluster.mysqld import REFUSED, Violation
+from tests.simulation.cluster.world import Rules
 
 replace = msgspec.structs.replace
 NAMES = ("db1", "db2", "db3")

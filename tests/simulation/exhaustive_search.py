@@ -9,8 +9,8 @@ from typing import Any
 
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner.local.proofs import Proofs
-from tests.simulation.cluster_model_mysqld import Violation
-from tests.simulation.cluster_model_world import Rules
+from tests.simulation.cluster.mysqld import Violation
+from tests.simulation.cluster.world import Rules
 from tests.simulation.exhaustive_model import (
     NAMES,
     NOBODY,

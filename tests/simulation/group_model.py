@@ -38,7 +38,7 @@ from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import plan_request
 from raftctl.planner.view import ClusterView, Seen
-from tests.simulation.cluster_model_mysqld import Violation
+from tests.simulation.cluster.mysqld import Violation
 from tests.simulation.exhaustive_model import NAMES, UUIDS, gtids, mask_of
 from tests.support.planner_builders import a_member, a_replica, a_semi_sync, a_state
 

@@ -13,13 +13,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.simulation.cluster_model_drains import DrainWorld
-from tests.simulation.cluster_model_faults import STEADY_POWER
-from tests.simulation.cluster_model_forced import ForcedWorld
-from tests.simulation.cluster_model_members import MemberWorld
-from tests.simulation.cluster_model_mysqld import Violation
-from tests.simulation.cluster_model_power_schedules import only_db2_receives
-from tests.simulation.cluster_model_schedules import MEMORY
+from tests.simulation.cluster.drains import DrainWorld
+from tests.simulation.cluster.faults import STEADY_POWER
+from tests.simulation.cluster.forced import ForcedWorld
+from tests.simulation.cluster.members import MemberWorld
+from tests.simulation.cluster.mysqld import Violation
+from tests.simulation.cluster.power_schedules import only_db2_receives
+from tests.simulation.cluster.schedules import MEMORY
 
 SEEDS = os.environ.get("RAFTCTL_MODEL_SEEDS", "0-80")
 BATCHES = 5

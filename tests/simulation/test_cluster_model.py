@@ -69,7 +69,7 @@ Checks:
     NoEpochPromotes           R16   liveness
 
 RAFTCTL_MODEL_SEEDS=5000-20000 runs more seeds.
-`python -m tests.simulation.cluster_model_replay SEED` replays one seed with its trace.
+`python -m tests.simulation.cluster.replay SEED` replays one seed with its trace.
 """
 
 from __future__ import annotations
@@ -79,12 +79,12 @@ import os
 
 import pytest
 
-from tests.simulation import cluster_model_power_schedules as power
-from tests.simulation.cluster_model_faults import STEADY_POWER, only
-from tests.simulation.cluster_model_mysqld import Violation
-from tests.simulation.cluster_model_replay import replay
-from tests.simulation.cluster_model_schedules import DISK, MUTATIONS, Mutation
-from tests.simulation.cluster_model_world import World
+from tests.simulation.cluster import power_schedules as power
+from tests.simulation.cluster.faults import STEADY_POWER, only
+from tests.simulation.cluster.mysqld import Violation
+from tests.simulation.cluster.replay import replay
+from tests.simulation.cluster.schedules import DISK, MUTATIONS, Mutation
+from tests.simulation.cluster.world import World
 
 SEEDS = os.environ.get("RAFTCTL_MODEL_SEEDS", "0-120")
 BATCHES = 10

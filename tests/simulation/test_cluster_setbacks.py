@@ -9,11 +9,11 @@ import os
 
 import pytest
 
-from tests.simulation import cluster_model_setback_schedules as setback
-from tests.simulation.cluster_model_faults import SETBACKS, STEADY_POWER
-from tests.simulation.cluster_model_replay import replay
-from tests.simulation.cluster_model_schedules import MEMORY
-from tests.simulation.cluster_model_world import Script, World
+from tests.simulation.cluster import setback_schedules as setback
+from tests.simulation.cluster.faults import SETBACKS, STEADY_POWER
+from tests.simulation.cluster.replay import replay
+from tests.simulation.cluster.schedules import MEMORY
+from tests.simulation.cluster.world import Script, World
 
 SEEDS = range(*map(int, os.environ.get("RAFTCTL_MODEL_SEEDS", "0-120").split("-")))
 

@@ -23,9 +23,9 @@ import os
 import pytest
 
 from raftctl.cluster.state import Phase
-from tests.simulation import cluster_model_mutations as broken
-from tests.simulation import cluster_model_power_mutations as r13
-from tests.simulation.cluster_model_world import Rules
+from tests.simulation.cluster import mutations as broken
+from tests.simulation.cluster import power_mutations as r13
+from tests.simulation.cluster.world import Rules
 from tests.simulation.exhaustive_model import NAMES
 from tests.simulation.exhaustive_search import STARTS, Start, explore, settle
 

@@ -15,7 +15,7 @@ from raftctl.planner.high_water import accepting_loss
 from raftctl.planner.plans import Verdict
 from raftctl.planner.view import ClusterView
 from tests.simulation import group_model as g
-from tests.simulation.cluster_model_mysqld import Violation
+from tests.simulation.cluster.mysqld import Violation
 
 WRITE = ("db1 acknowledges a write", "db1's controller acts")
 OUTAGE = ("db1 crashes", "db2 crashes", "db3 crashes")

@@ -15,8 +15,8 @@ import pytest
 
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.view import ClusterView
-from tests.simulation.checks import SafetyViolation
-from tests.simulation.lease_world import Rules, live
+from tests.simulation.raft.checks import SafetyViolation
+from tests.simulation.raft.lease_world import Rules, live
 
 FIRST, END = (int(part) for part in os.environ.get("RAFTCTL_LEASE_SEEDS", "0-8").split("-"))
 

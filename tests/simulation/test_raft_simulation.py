@@ -9,8 +9,8 @@ import statistics
 
 import pytest
 
-from tests.simulation.schedule import simulate
-from tests.simulation.world import Weather, World
+from tests.simulation.raft.schedule import simulate
+from tests.simulation.raft.world import Weather, World
 
 SEEDS_PER_TEST = 25
 

@@ -47,7 +47,7 @@ from raftctl.consensus.types import (
     Snapshot,
 )
 from raftctl.raftnode.wal_writer import Write
-from tests.simulation.disk import Disk
+from tests.simulation.raft.disk import Disk
 
 
 class Cluster:

@@ -20,7 +20,7 @@ from raftctl.planner.local.actions import Action
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext
 from raftctl.planner.semi_sync.local import decide_local
-from tests.simulation.cluster_model_mysqld import Mysqld, Transaction
+from tests.simulation.cluster.mysqld import Mysqld, Transaction
 from tests.support.planner_builders import a_change, a_state
 
 STEPS_MAX = 30

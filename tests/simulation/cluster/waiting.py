@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from raftctl.cluster.state import Phase
-from tests.simulation.cluster_model_world import World
+from tests.simulation.cluster.world import World
 
 
 def until(world: World, condition: Callable[[], bool], *, ticks_max: int = 400) -> Iterator[None]:

@@ -14,7 +14,7 @@ from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_model_world import World
+    from tests.simulation.cluster.world import World
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import argparse
 
-from tests.simulation.cluster_model_faults import SETBACKS
-from tests.simulation.cluster_model_schedules import MUTATIONS
-from tests.simulation.cluster_model_world import World
+from tests.simulation.cluster.faults import SETBACKS
+from tests.simulation.cluster.schedules import MUTATIONS
+from tests.simulation.cluster.world import World
 
 LINES_MAX = 80
 
@@ -26,7 +26,7 @@ def replay(
     except AssertionError as again:
         error = again
     lines = [str(world.config), *world.lines[-LINES_MAX:], repr(error)]
-    command = f"python -m tests.simulation.cluster_model_replay {seed}" + (" --setbacks" if setbacks else "")
+    command = f"python -m tests.simulation.cluster.replay {seed}" + (" --setbacks" if setbacks else "")
     if schedule:
         command += f" --schedule {schedule}" + (" --mutate" if mutate else "")
     return "\n".join([*lines, f"replay: {command}"])

@@ -7,14 +7,14 @@ from typing import Any, NamedTuple
 
 from raftctl.cluster.commands import AbortSwitchover, BeginSwitchover, Promote, Proof
 from raftctl.cluster.state import Phase
-from tests.simulation import cluster_model_mutations as m
-from tests.simulation import cluster_model_power_mutations as r13
-from tests.simulation import cluster_model_power_schedules as power
-from tests.simulation import cluster_model_setback_mutations as r16
-from tests.simulation import cluster_model_setback_schedules as setback
-from tests.simulation.cluster_model_faults import STEADY_POWER, only
-from tests.simulation.cluster_model_waiting import steady, ticks, until
-from tests.simulation.cluster_model_world import Rules, Script, World
+from tests.simulation.cluster import mutations as m
+from tests.simulation.cluster import power_mutations as r13
+from tests.simulation.cluster import power_schedules as power
+from tests.simulation.cluster import setback_mutations as r16
+from tests.simulation.cluster import setback_schedules as setback
+from tests.simulation.cluster.faults import STEADY_POWER, only
+from tests.simulation.cluster.waiting import steady, ticks, until
+from tests.simulation.cluster.world import Rules, Script, World
 
 LONG = 1e9
 

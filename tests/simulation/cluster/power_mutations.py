@@ -1,4 +1,4 @@
-"""Break each part of rule R13 on purpose, as `cluster_model_mutations` does with the other rules."""
+"""Break each part of rule R13 on purpose, as `cluster.mutations` does with the other rules."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ClusterView
-from tests.simulation.cluster_model_world import Rules
+from tests.simulation.cluster.world import Rules
 
 replace = msgspec.structs.replace
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitchover, Cause
-from tests.simulation.cluster_model_power_schedules import only_db2_receives
-from tests.simulation.cluster_model_waiting import steady, ticks, until
-from tests.simulation.cluster_model_world import World
+from tests.simulation.cluster.power_schedules import only_db2_receives
+from tests.simulation.cluster.waiting import steady, ticks, until
+from tests.simulation.cluster.world import World
 
 STORED_TICKS = 8  # by then, each controller has reported and stored what its mysqld has
 DECIDED_TICKS = 48  # by then, a failover that can succeed is over

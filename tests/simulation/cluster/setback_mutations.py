@@ -1,4 +1,4 @@
-"""Break each part of rule R16 on purpose, as `cluster_model_mutations` does with the other rules."""
+"""Break each part of rule R16 on purpose, as `cluster.mutations` does with the other rules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.view import ClusterView, Seen
-from tests.simulation.cluster_model_world import Rules
+from tests.simulation.cluster.world import Rules
 
 replace = msgspec.structs.replace
 

@@ -29,8 +29,8 @@ from raftctl.consensus.types import (
 from raftctl.raftnode.forced_membership import sole_voter
 from raftctl.raftnode.wal_records import Recovered
 from raftctl.raftnode.wal_writer import Write
-from tests.simulation.checks import Checks, digest, require
-from tests.simulation.disk import Disk, WalDisk
+from tests.simulation.raft.checks import Checks, digest, require
+from tests.simulation.raft.disk import Disk, WalDisk
 
 STEPS_MAX = 500_000  # a run takes about ten thousand
 

@@ -34,12 +34,12 @@ from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
-from tests.simulation.cluster_model_controller import Controller
-from tests.simulation.cluster_model_faults import Config, Faults
-from tests.simulation.cluster_model_haste import Haste
-from tests.simulation.cluster_model_mysqld import Dump, Mysqld, Transaction, Violation
-from tests.simulation.cluster_model_outsiders import Outsiders
-from tests.simulation.cluster_model_setbacks import Operator, Setbacks
+from tests.simulation.cluster.controller import Controller
+from tests.simulation.cluster.faults import Config, Faults
+from tests.simulation.cluster.haste import Haste
+from tests.simulation.cluster.mysqld import Dump, Mysqld, Transaction, Violation
+from tests.simulation.cluster.outsiders import Outsiders
+from tests.simulation.cluster.setbacks import Operator, Setbacks
 
 TICK = 0.25  # seconds of virtual time
 HEAL_TICKS_MAX = 600

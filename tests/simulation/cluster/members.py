@@ -22,9 +22,9 @@ from raftctl.planner.local.memory import Circumstances
 from raftctl.planner.plans import Reshape
 from raftctl.planner.semi_sync.membership import membership_rules as rules
 from raftctl.planner.view import ClusterView
-from tests.simulation.cluster_model_controller import Controller
-from tests.simulation.cluster_model_mysqld import Mysqld, Transaction
-from tests.simulation.cluster_model_world import World
+from tests.simulation.cluster.controller import Controller
+from tests.simulation.cluster.mysqld import Mysqld, Transaction
+from tests.simulation.cluster.world import World
 
 MEMBERS_MAX = 5
 OLD = Transaction("00000000-0000-0000-0000-000000000001", 1, 0)  # older than the bootstrap, and in no binary log

@@ -8,8 +8,8 @@ import random
 from dataclasses import dataclass
 
 from raftctl.consensus.membership import majority
-from tests.simulation.checks import require
-from tests.simulation.world import Weather, World
+from tests.simulation.raft.checks import require
+from tests.simulation.raft.world import Weather, World
 
 FAULTS = 30.0  # duration of phase 1 in election timeouts
 PATIENCE = 30.0  # election timeouts within which a healthy majority must commit

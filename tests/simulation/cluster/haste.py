@@ -11,11 +11,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftctl.cluster.commands import AnyCommand, BeginFailover, Cause
-from tests.simulation.cluster_model_mysqld import Violation
+from tests.simulation.cluster.mysqld import Violation
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_model_controller import Controller
-    from tests.simulation.cluster_model_world import World
+    from tests.simulation.cluster.controller import Controller
+    from tests.simulation.cluster.world import World
 
 UNDISTURBED_SECONDS = 10.0  # longer than the age of any report
 

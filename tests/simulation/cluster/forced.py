@@ -16,9 +16,9 @@ from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, MySQLSt
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner import semi_sync
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_force
-from tests.simulation.cluster_model_members import MemberWorld
-from tests.simulation.cluster_model_mysqld import Violation
-from tests.simulation.cluster_model_world import HEAL_TICKS_MAX
+from tests.simulation.cluster.members import MemberWorld
+from tests.simulation.cluster.mysqld import Violation
+from tests.simulation.cluster.world import HEAL_TICKS_MAX
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
 FORCED_MAX = 2

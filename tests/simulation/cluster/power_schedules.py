@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.state import Phase
-from tests.simulation.cluster_model_waiting import steady, ticks, until
-from tests.simulation.cluster_model_world import World
+from tests.simulation.cluster.waiting import steady, ticks, until
+from tests.simulation.cluster.world import World
 
 
 def only_db2_receives(world: World) -> Iterator[None]:

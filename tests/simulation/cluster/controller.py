@@ -22,11 +22,11 @@ from raftctl.planner.local.actions import Action
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.view import ClusterView, Seen
-from tests.simulation.cluster_model_mark import HeldFile, Mark
+from tests.simulation.cluster.mark import HeldFile, Mark
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_model_mysqld import Mysqld
-    from tests.simulation.cluster_model_world import World
+    from tests.simulation.cluster.mysqld import Mysqld
+    from tests.simulation.cluster.world import World
 
 
 GAP_SECONDS = 1.0  # after a longer gap, this process itself was away

@@ -20,8 +20,8 @@ from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ClusterView, Seen
-from tests.simulation.cluster_model_mysqld import UNREACHABLE
-from tests.simulation.cluster_model_world import Rules
+from tests.simulation.cluster.mysqld import UNREACHABLE
+from tests.simulation.cluster.world import Rules
 
 replace = msgspec.structs.replace
 

@@ -20,8 +20,8 @@ from raftctl.controller.watchdog.watchdog import OWN_ESCALATION_SECONDS
 from raftctl.planner.lease import Lease, may_be_granted
 from raftctl.planner.semi_sync.failover import lease_is_over
 from raftctl.planner.view import ClusterView
-from tests.simulation.checks import require
-from tests.simulation.world import Node, Weather, World
+from tests.simulation.raft.checks import require
+from tests.simulation.raft.world import Node, Weather, World
 
 replace = msgspec.structs.replace
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from raftctl.consensus.types import Entry, HardState, Snapshot
 from raftctl.raftnode.wal_records import FORMAT_VERSION, Batch, FileHeader, encode_record, read_log
 from raftctl.raftnode.wal_writer import Write, merge
-from tests.simulation.checks import require
+from tests.simulation.raft.checks import require
 
 SECTOR = 512
 ALLOCATED_AHEAD = 700

@@ -13,8 +13,8 @@ from raftctl.cluster.observation import Reader
 from raftctl.planner.local import actions as do
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_model_controller import Controller
-    from tests.simulation.cluster_model_world import World
+    from tests.simulation.cluster.controller import Controller
+    from tests.simulation.cluster.world import World
 
 
 class Outsiders:

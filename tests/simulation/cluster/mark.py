@@ -9,8 +9,8 @@ from raftctl.controller.watchers.high_water import SAVE_SECONDS
 from raftctl.planner.high_water import Held
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_model_mysqld import Mysqld, Transaction
-    from tests.simulation.cluster_model_world import Rules
+    from tests.simulation.cluster.mysqld import Mysqld, Transaction
+    from tests.simulation.cluster.world import Rules
 
 
 class Mark:

@@ -1,7 +1,7 @@
 """What takes transactions from a member behind raftctl's back, and the person who accepts a loss (rule R16).
 
 A random setback always takes something that the member's controller has seen and stored.
-`cluster_model_setback_schedules` has the cases in which only the leader or a running controller knows."""
+`cluster.setback_schedules` has the cases in which only the leader or a running controller knows."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.requests import RequestPlan, plan_request
-from tests.simulation.cluster_model_mysqld import Mysqld, Transaction
+from tests.simulation.cluster.mysqld import Mysqld, Transaction
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_model_world import World
+    from tests.simulation.cluster.world import World
 
 ELSEWHERE = "ffffffff-0000-0000-0000-000000000000"  # the server that a dump is from
 PATIENCE_SECONDS = 15.0
@@ -129,7 +129,7 @@ class Operator:
         return True
 
     def _force(self) -> None:
-        """Choose the data of the member that has most. `cluster_model_forced` checks the command itself."""
+        """Choose the data of the member that has most. `cluster.forced` checks the command itself."""
         world = self._world
         target = max(world.mysqlds.values(), key=lambda mysqld: len(mysqld.transactions))
         self.commands.append("force-members")
