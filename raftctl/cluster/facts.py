@@ -6,7 +6,6 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
@@ -16,6 +15,43 @@ NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 BROKEN_RELAY_LOG = 13121  # ER_REPLICA_RELAY_LOG_READ_FAILURE
 # mysqld has answered, but not about the account: too many connections, shutdown, its logs, offline_mode.
 _NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 3032, NO_BINARY_LOG, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
+
+
+class Violated(msgspec.Struct, frozen=True):
+    """A row of the table of requirements, by its name. `text` says what was seen, why it matters, and what to do."""
+
+    name: str
+    text: str
+
+
+class Shared(msgspec.Struct, frozen=True):
+    """The few facts about a mysqld that the other members compare with their own.
+
+    `uncopied_tables`: some tables that have rows, but do not use InnoDB. CLONE copies them empty.
+    `filters` is None until all of them are known."""
+
+    version: str
+    filters: tuple[str, ...] | None = None
+    variables: dict[str, str] = {}
+    uncopied_tables: tuple[str, ...] = ()
+    read_only_schemas: int | None = None  # None if its release does not tell
+
+
+class Fitness(msgspec.Struct, frozen=True):
+    """A controller's verdict on its mysqld. The texts are "" if all is well.
+
+    `unfit`: why it neither acknowledges nor is promoted.
+    `unfit_as_data`: why this async member would be unfit with the role data.
+    `missing_rows`: which unprotected rows it lacks. A failover promotes it only if no other member can take over.
+    `unprotected`: which writes of this primary no replica gets.
+    `violations`: the other rows that it violates. `shared` is None until mysqld has been checked."""
+
+    unfit: str = ""
+    missing_rows: str = ""
+    unprotected: str = ""
+    violations: tuple[Violated, ...] = ()
+    shared: Shared | None = None
+    unfit_as_data: str = ""
 
 
 class Kept(msgspec.Struct, frozen=True):

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from raftctl.cluster.fitness import ByHand
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import join_address, replication_user
@@ -122,6 +121,25 @@ class Channel(msgspec.Struct, frozen=True):
         """Whether the receiver is connected, and heard from its source within `deaf_seconds`."""
         heard = self.heard_seconds
         return self.receiver is ReceiverState.ON and heard is not None and heard < deaf_seconds
+
+
+class OtherChannel(msgspec.Struct, frozen=True):
+    """A named replication channel. raftctl uses only the default one. `runs`: one of its threads is started."""
+
+    name: str
+    source: str
+    runs: bool
+
+
+class ByHand(msgspec.Struct, frozen=True):
+    """The parts of replication that a DBA can change online. Every probe reads them.
+
+    `filters`: the settings with which the applier records a GTID without all of its rows.
+    `delay_seconds`: the default channel's SOURCE_DELAY."""
+
+    filters: tuple[str, ...] = ()
+    delay_seconds: int = 0
+    channels: tuple[OtherChannel, ...] = ()
 
 
 class SemiSync(msgspec.Struct, frozen=True):

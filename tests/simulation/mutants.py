@@ -369,14 +369,14 @@ MUTANTS += [
     ),
     Mutant(
         "R18: take a large commit for a stall",
-        "planner/local/progress.py",
+        "planner/local/stalls.py",
         " and self._logged_bytes in (0, logged_bytes)",
         "",
         PROGRESS,
     ),
     Mutant(
         "R18: take slow tests for one that hangs",
-        "planner/local/progress.py",
+        "planner/local/stalls.py",
         "= max(self._since",
         "= min(self._since",
         PROGRESS,

@@ -2,9 +2,8 @@
 
 from raftctl.planner.group.explain import explain_loss, explain_losses, successors
 from raftctl.planner.group.forced import continues_by_itself, hears_mysqld, proves_all_acknowledged
-from raftctl.planner.group.leader import decide
+from raftctl.planner.group.leader import decide, membership_rules
 from raftctl.planner.group.local import decide_local, describe, holdings, promised_epoch, proven_acks
-from raftctl.planner.group.membership import membership_rules
 from raftctl.planner.group.requests import (
     decide_start,
     request_failover,

@@ -15,13 +15,13 @@ from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import (
     BROKEN_RELAY_LOG,
     STALLED_SECONDS,
+    Fitness,
     MemberReport,
     MySQLFacts,
     MySQLState,
     PathFailure,
     Stall,
 )
-from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase

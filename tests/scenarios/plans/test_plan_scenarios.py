@@ -28,8 +28,7 @@ from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.semi_sync.failover import choose, consider_failover
-from raftctl.planner.semi_sync.leader import decide
-from raftctl.planner.semi_sync.membership import membership_rules
+from raftctl.planner.semi_sync.leader import decide, membership_rules
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import (

@@ -8,8 +8,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.fitness import ByHand
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.observation import ByHand, MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action

@@ -17,7 +17,7 @@ from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import too_old_for
 from raftctl.planner.semi_sync.leader import decide
-from raftctl.planner.semi_sync.membership import membership_rules as rules
+from raftctl.planner.semi_sync.leader import membership_rules as rules
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import (

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.commands import SetMember
-from raftctl.cluster.fitness import Fitness, Shared
+from raftctl.cluster.facts import Fitness, Shared
 from raftctl.cluster.state import MemberRole
 from raftctl.planner.refusal import Reason
-from raftctl.planner.semi_sync.membership import membership_rules
+from raftctl.planner.semi_sync.leader import membership_rules
 from tests.support.planner_builders import a_member, a_report, a_state, a_view
 
 FILTER = "replicate_ignore_db = scratch"

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.fitness import ByHand, Fitness, OtherChannel
+from raftctl.cluster.facts import Fitness
+from raftctl.cluster.observation import ByHand, OtherChannel
 from raftctl.cluster.state import ClusterState, MemberRole, Pause
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason
