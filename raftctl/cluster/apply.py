@@ -6,7 +6,7 @@ leader's own checks. `assert_invariants` lists what holds after every command.""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 import msgspec
@@ -14,7 +14,7 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster import group, maintenance, membership, semi_sync, timers
 from raftctl.cluster.codec import unpack
-from raftctl.cluster.commands import RaiseVersion, Rejection
+from raftctl.cluster.commands import Handler, RaiseVersion, Rejection
 from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.state import (
     FIRST_CLUSTER_VERSION,
@@ -28,7 +28,6 @@ from raftctl.cluster.state import (
 from raftctl.cluster.versions import unwrap
 
 replace = msgspec.structs.replace
-Handler = Callable[[ClusterState, Any], ClusterState | Rejection]
 CERTIFICATE_BYTES_MAX = 16384  # limited, because every member keeps all certificates in memory
 
 GTID_BYTES_MAX: Final = 2 << 20
@@ -54,7 +53,7 @@ def apply(state: ClusterState, command: c.AnyCommand, index: int) -> tuple[Clust
     if isinstance(command, (c.Decision, c.InitCluster, c.ForceMembers, c.ChangeSettings)):
         held = {m: gtids for m, gtids in result.held.items() if m in result.sync_set}
         result = replace(result, version=state.version + 1, held=held)
-    result = replace(result, history=history_with(result, _entry(state, result, command, index))[-HISTORY_LIMIT:])
+    result = replace(result, history=_history_with(result, _entry(state, result, command, index))[-HISTORY_LIMIT:])
     assert_invariants(result, before=state)
     return result, Outcome()
 
@@ -65,7 +64,7 @@ def apply_entry(state: ClusterState, data: bytes, index: int) -> tuple[ClusterSt
 
 
 def _handler(state: ClusterState, command: c.AnyCommand) -> Handler:
-    handler = _HANDLERS.get(type(command)) or _ENGINES[state.engine].get(type(command))
+    handler = _HANDLERS.get(type(command)) or _ENGINES[state.engine].HANDLERS.get(type(command))
     return handler or (lambda _state, _command: Rejection.WRONG_ENGINE)
 
 
@@ -90,7 +89,7 @@ def assert_invariants(state: ClusterState, *, before: ClusterState | None = None
     changing = state.phase in (Phase.SWITCHOVER, Phase.FAILOVER)
     if state.phase is not Phase.UNINITIALIZED:
         assert bool(state.primary) != changing, "there is a primary unless a switchover or failover runs"
-        _INVARIANTS[state.engine](state)
+        _ENGINES[state.engine].assert_invariants(state)
     if before is not None and state.incarnation == before.incarnation:
         assert state.epoch - before.epoch in (0, 1), "epochs grow by one"
         assert before.required_gtids <= state.required_gtids, "the set `required_gtids` never shrinks"
@@ -115,7 +114,8 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
     created = replace(state, cluster=command.cluster, engine=command.engine, members=members, settings=command.settings)
     if command.needs_version > state.cluster_version:
         created = replace(created, cluster_version=command.needs_version, raised_by=command.program)
-    return _ENGINES[command.engine][c.InitCluster](created, command)
+    initialize: Handler = _ENGINES[command.engine].HANDLERS[c.InitCluster]
+    return initialize(created, command)
 
 
 def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState | Rejection:
@@ -134,7 +134,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         state,
         phase=Phase.PROMOTING,
         epoch=state.epoch + 1,
-        previous_primary=state.primary or state.previous_primary,
+        previous_primary=state.last_primary,
         target="",
         early=(),
         incarnation=command.incarnation,
@@ -205,14 +205,7 @@ def _record(state: ClusterState, command: c.Record) -> ClusterState | Rejection:
     return state if command.member in state.members else Rejection.UNKNOWN_MEMBER
 
 
-_ENGINES: Final[Mapping[Engine, Mapping[type, Handler]]] = {
-    Engine.SEMI_SYNC: semi_sync.HANDLERS,
-    Engine.GROUP: group.HANDLERS,
-}
-_INVARIANTS: Final[Mapping[Engine, Callable[[ClusterState], None]]] = {
-    Engine.SEMI_SYNC: semi_sync.assert_invariants,
-    Engine.GROUP: group.assert_invariants,
-}
+_ENGINES: Final = {Engine.SEMI_SYNC: semi_sync, Engine.GROUP: group}  # each has HANDLERS and `assert_invariants`
 _HANDLERS: Final[Mapping[type, Handler]] = {
     c.InitCluster: _init_cluster,
     c.ForceMembers: _force_members,
@@ -246,10 +239,11 @@ def _entry(before: ClusterState, after: ClusterState, command: c.AnyCommand, ind
 
 
 def _member(command: c.AnyCommand) -> str:
-    members: tuple[str, ...] = getattr(command, "members", ()) if isinstance(command, c.ShrinkSyncSet) else ()
+    if isinstance(command, c.ShrinkSyncSet):
+        return ",".join(command.members)
     if isinstance(command, c.AddMember):
         return command.member.name
-    return getattr(command, "member", "") or getattr(command, "target", "") or ",".join(members)
+    return getattr(command, "member", "") or getattr(command, "target", "")
 
 
 def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
@@ -290,15 +284,12 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
             return {}
 
 
-# Bound what GTID sets add to the history. Each promotion's entry has the new primary's whole GTID set, about 50 bytes
-# for each server UUID. With thousands of UUIDs, some dozens of promotions would make the state too large for a
-# snapshot.
-
-
-def history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry, ...]:
+def _history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry, ...]:
     """Return the history and `entry`. Beyond GTID_BYTES_MAX, the oldest entries lose their GTID set.
 
-    In the first cluster version they keep it, because all members must have the same state as release 1.0.0."""
+    Each promotion's entry has the new primary's whole GTID set, about 50 bytes for each server UUID. With thousands of
+    UUIDs, some dozens of promotions would make the state too large for a snapshot.
+    In the first cluster version the entries keep it, because all members need the same state as release 1.0.0."""
     entries = [*state.history, entry]
     if state.cluster_version > FIRST_CLUSTER_VERSION and (_gtid_bytes(entry) or entry.kind == _RAISED):
         excess = sum(map(_gtid_bytes, entries)) - GTID_BYTES_MAX

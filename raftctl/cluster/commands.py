@@ -8,6 +8,8 @@ made for (`based_on`). It is rejected if another decision was committed first.
 from __future__ import annotations
 
 import enum
+from collections.abc import Callable
+from typing import Any
 
 import msgspec
 
@@ -16,6 +18,7 @@ from raftctl.cluster.state import (
     FIRST_CLUSTER_VERSION,
     MAINTENANCE_VERSION,
     TIMERS_VERSION,
+    ClusterState,
     Engine,
     Member,
     MemberRole,
@@ -438,3 +441,6 @@ class Rejection(enum.StrEnum):
     STILL_NEEDED = "still-needed"  # the member is the primary, is in the sync set, or is the last data member
     INVALID_ROLE = "invalid-role"
     INVALID_CERTIFICATE = "invalid-certificate"  # the certificate is too large
+
+
+Handler = Callable[[ClusterState, Any], ClusterState | Rejection]  # applies one kind of command

@@ -14,14 +14,14 @@ Its members still cannot reach a new group: new groups always use the `MYSQL` st
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.membership import with_primary
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
 replace = msgspec.structs.replace
@@ -128,7 +128,7 @@ def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterSta
         phase=Phase.FAILOVER,
         epoch=state.epoch + 1,
         primary="",
-        previous_primary=state.primary or state.previous_primary,
+        previous_primary=state.last_primary,
         target=command.target,
         failover_cause=command.cause.value,
         locked=tuple(m for m in state.data_members if m != command.target) if alone else state.locked,
@@ -149,25 +149,14 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
     if not set(needed_reporters(state)) <= set(command.reporters):
         return Rejection.NO_PROOF
     return replace(
-        state,
+        with_primary(state, command.target),
         phase=Phase.PROMOTING,
         sync_set=needed_reporters(state),
-        primary=command.target,
-        target="",
         required_gtids=command.certificate,
         locked=tuple(m for m in state.data_members if m != command.target),
-        **_stays(state, command.target),
         xcom_addresses={},  # members of the old group cannot reach the new one: it uses other ports
         lone_foundings=state.lone_foundings + (state.failover_cause == c.Cause.LAST_PRIMARY),
     )
-
-
-def _stays(state: ClusterState, primary: str) -> dict[str, Any]:
-    """Return the state changes that cancel a planned rebuild or role change of `primary`."""
-    return {
-        "retiring": tuple(m for m in state.retiring if m != primary),
-        "rebuilds": {m: uuid for m, uuid in state.rebuilds.items() if m != primary},
-    }
 
 
 def _complete_promotion(state: ClusterState, _: c.CompletePromotion) -> ClusterState | Rejection:
@@ -192,15 +181,8 @@ def _follow_group(state: ClusterState, command: c.FollowGroup) -> ClusterState |
         return Rejection.WRONG_PHASE
     if command.primary == state.primary:
         return Rejection.NOTHING_TO_DO
-    previous = state.primary or state.previous_primary
-    return replace(
-        _settled(state),
-        epoch=state.epoch + 1,
-        primary=command.primary,
-        previous_primary=previous,
-        target="",
-        **_stays(state, command.primary),
-    )
+    elected = with_primary(_settled(state), command.primary)
+    return replace(elected, epoch=state.epoch + 1, previous_primary=state.last_primary)
 
 
 def _begin_switchover(state: ClusterState, command: c.BeginSwitchover) -> ClusterState | Rejection:
@@ -238,7 +220,7 @@ def _admit(state: ClusterState, command: c.Admit) -> ClusterState | Rejection:
     return _settled(replace(state, locked=tuple(m for m in state.locked if m != command.member)))
 
 
-HANDLERS: Final[Mapping[type, Callable[[ClusterState, Any], ClusterState | Rejection]]] = {
+HANDLERS: dict[type, c.Handler] = {
     c.InitCluster: _initialize,
     c.BeginFailover: _begin_failover,
     c.Promote: _promote,

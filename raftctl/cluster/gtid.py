@@ -148,6 +148,10 @@ class GTIDSet:
 
     # --- algebra ----------------------------------------------------------------------------------
 
+    @classmethod
+    def union_of(cls, sets: Iterable[GTIDSet]) -> GTIDSet:
+        return functools.reduce(cls.__or__, sets, cls())
+
     def __or__(self, other: GTIDSet) -> GTIDSet:
         small, large = (self, other) if len(self._blocks) < len(other._blocks) else (other, self)
         changes = {}

@@ -6,8 +6,7 @@ rule depends on either."""
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -72,7 +71,7 @@ def _undrain(state: ClusterState, command: c.Undrain) -> ClusterState | Rejectio
     return replace(state, drains={name: one for name, one in state.drains.items() if name != command.member})
 
 
-HANDLERS: dict[type, Callable[[ClusterState, Any], ClusterState | Rejection]] = {
+HANDLERS: dict[type, c.Handler] = {
     c.PauseFailover: _pause,
     c.ResumeFailover: _resume,
     c.DrainMember: _drain,

@@ -14,8 +14,7 @@ could use the old member's vote. That vote could elect a leader that lacks commi
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
-from typing import Any
+from collections.abc import Collection
 
 import msgspec
 
@@ -56,6 +55,13 @@ def _join_as_data(state: ClusterState, member: Member) -> ClusterState:
         joining=tuple(sorted({*state.joining, member.name})),
         locked=tuple(sorted({*state.locked, member.name})),
     )
+
+
+def with_primary(state: ClusterState, name: str) -> ClusterState:
+    """Make `name` the primary. A primary cannot change to the role `async` or be rebuilt, so cancel such plans."""
+    retiring = tuple(m for m in state.retiring if m != name)
+    rebuilds = {m: uuid for m, uuid in state.rebuilds.items() if m != name}
+    return replace(state, primary=name, target="", retiring=retiring, rebuilds=rebuilds)
 
 
 def addresses(member: Member) -> set[str]:
@@ -204,7 +210,7 @@ def _complete_rebuild(state: ClusterState, command: c.CompleteRebuild) -> Cluste
     return replace(state, rebuilds={m: uuid for m, uuid in state.rebuilds.items() if m != command.member})
 
 
-HANDLERS: dict[type, Callable[[ClusterState, Any], ClusterState | Rejection]] = {
+HANDLERS: dict[type, c.Handler] = {
     c.AddMember: _add,
     c.CompleteJoin: _complete_join,
     c.BeginRemoval: _begin_removal,

@@ -131,7 +131,7 @@ class OtherChannel(msgspec.Struct, frozen=True):
     runs: bool
 
 
-class ByHand(msgspec.Struct, frozen=True):
+class ReplicationOptions(msgspec.Struct, frozen=True):
     """The parts of replication that a DBA can change online. Every probe reads them.
 
     `filters`: the settings with which the applier records a GTID without all of its rows.
@@ -203,7 +203,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     uptime_seconds: int = 0
     restart_pending: tuple[str, ...] = ()  # settings that mysqld gets only at its next start
     gtid_reserved: GTIDSet = GTIDSet()  # idle sessions have set gtid_next to these; they are not in `gtid_owned`
-    by_hand: ByHand = ByHand()  # only a controller reads it, and only with semi-sync
+    by_hand: ReplicationOptions = ReplicationOptions()  # only a controller reads it, and only with semi-sync
     certificate_expires: int | None = None  # of the TLS certificate that mysqld shows, in Unix seconds
 
     @property
@@ -217,6 +217,11 @@ class MySQLObservation(msgspec.Struct, frozen=True):
         """How far this replica is behind in applying what it received, None if unknown."""
         source = self.group if self.group and self.group.members else self.channel
         return source.apply_lag_seconds if source else None
+
+    @property
+    def receiver_runs(self) -> bool:
+        """Whether the default channel receives, or tries to connect."""
+        return self.channel is not None and self.channel.receiver is not ReceiverState.OFF
 
     @property
     def writable(self) -> bool:

@@ -6,13 +6,11 @@ For example, if each write is on 2 of 4 replicas, the failover must ask 3 replic
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
-
 import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.membership import with_primary
 from raftctl.cluster.state import ClusterState, Phase, Settings
 
 replace = msgspec.structs.replace
@@ -37,7 +35,7 @@ def _initialize(state: ClusterState, command: c.InitCluster) -> ClusterState | R
 def assert_invariants(state: ClusterState) -> None:
     """Check the invariants of a semi-synchronous cluster. Runs after every command."""
     assert set(state.sync_set) <= set(state.data_members), "`sync_set` contains only data members"
-    assert (state.primary or state.previous_primary) in state.sync_set, "the primary is in `sync_set`"
+    assert state.last_primary in state.sync_set, "the primary is in `sync_set`"
     assert state.primary not in state.locked, "the primary's replication account is not locked"
     assert all(m in state.sync_set and gtids <= state.required_gtids for m, gtids in state.held.items()), state.held
     assert 0 <= state.required_acks <= state.source_acks, "the primary waits for the required acknowledgements"
@@ -79,7 +77,7 @@ def _end_epoch(state: ClusterState, *, phase: Phase, target: str) -> ClusterStat
         phase=phase,
         epoch=state.epoch + 1,
         primary="",
-        previous_primary=state.primary or state.previous_primary,
+        previous_primary=state.last_primary,
         target=target,
         early=(),
     )
@@ -102,19 +100,14 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
     if not _allows(state.settings, command.required_acks, len(sync_set)):
         return Rejection.INVALID_ACKS
     return replace(
-        state,
+        with_primary(state, command.target),
         phase=Phase.PROMOTING,
-        primary=command.target,
-        target="",
         required_gtids=command.certificate,
         sync_set=tuple(sorted(sync_set)),
         held=state.held | {command.target: command.certificate},
         required_acks=command.required_acks,
         source_acks=command.required_acks,
         locked=tuple(sorted(locked)),
-        # A primary cannot change to the role `async` or be rebuilt, so cancel such plans.
-        retiring=tuple(m for m in state.retiring if m != command.target),
-        rebuilds={m: uuid for m, uuid in state.rebuilds.items() if m != command.target},
     )
 
 
@@ -152,7 +145,7 @@ def _abort_switchover(state: ClusterState, _: c.AbortSwitchover) -> ClusterState
     if state.phase not in (Phase.PREPARING, Phase.SWITCHOVER):
         return Rejection.WRONG_PHASE
     # If the primary was to be removed, cancel the removal: each new attempt would stop writes again.
-    leaving = "" if state.leaving == (state.primary or state.previous_primary) else state.leaving
+    leaving = "" if state.leaving == state.last_primary else state.leaving
     if state.phase is Phase.PREPARING:
         return replace(state, phase=Phase.STEADY, target="", early=(), leaving=leaving)
     return replace(state, phase=Phase.PROMOTING, primary=state.previous_primary, target="", leaving=leaving)
@@ -225,7 +218,7 @@ def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | R
     return replace(state, required_acks=k, source_acks=waits)
 
 
-HANDLERS: Final[Mapping[type, Callable[[ClusterState, Any], ClusterState | Rejection]]] = {
+HANDLERS: dict[type, c.Handler] = {
     c.InitCluster: _initialize,
     c.BeginFailover: _begin_failover,
     c.BeginSwitchover: _begin_switchover,

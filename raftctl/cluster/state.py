@@ -242,6 +242,11 @@ class ClusterState(msgspec.Struct, frozen=True):
         return self.member_changes + self.incarnation - 1
 
     @property
+    def last_primary(self) -> str:
+        """The primary. During a switchover or failover, the previous one."""
+        return self.primary or self.previous_primary
+
+    @property
     def data_members(self) -> tuple[str, ...]:
         """Names of the members that may acknowledge and be promoted, sorted."""
         return tuple(sorted(m.name for m in self.members.values() if m.role is MemberRole.DATA))
@@ -252,6 +257,10 @@ class ClusterState(msgspec.Struct, frozen=True):
 
         Excludes members that are being added, removed or changed to the role `async`."""
         return tuple(m for m in self.data_members if m not in (*self.joining, *self.retiring, self.leaving))
+
+    def is_to_go(self, member: str) -> bool:
+        """Whether raftctl wants to remove the member, rebuild it, or give it the role `async`."""
+        return member == self.leaving or member in self.rebuilds or member in self.retiring
 
     def source_of(self, member: str) -> str:
         """Return the member that `member` replicates from, "" if there is no primary."""

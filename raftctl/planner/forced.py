@@ -220,7 +220,7 @@ def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | Non
     If `raftctl force-members` keeps this member, it must stay the primary. Other members may lack its
     latest writes. Also, promoting another member would give two writable primaries for some seconds."""
     if seen is None or seen.group is None:
-        return seen is not None and seen.accepts_writes and name == (state.primary or state.previous_primary)
+        return seen is not None and seen.accepts_writes and name == state.last_primary
     return seen.group.is_primary and seen.group.has_majority
 
 
@@ -378,7 +378,7 @@ def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[st
 
     The best candidate has every transaction that the others have. If no such candidate exists, rank them by:
     (1) has `state.required_gtids`, so it is not known to lack data; (2) was the primary; (3) most transactions."""
-    primary = state.primary or state.previous_primary
+    primary = state.last_primary
     complete = [m for m in held if all(other <= held[m] for other in held.values())]
     if complete:
         return min(complete, key=lambda m: (m != primary, m in state.drains, -members[m].priority, m))
@@ -407,7 +407,7 @@ def _losses(
     for other in held:
         if other != target and (alone := held[other] - held[target]):
             yield f"{other} has {alone.count()} transactions that {target} lacks. {other} is rebuilt without them"
-    primary = state.primary or state.previous_primary
+    primary = state.last_primary
     reporters = [m for m in state.sync_set if m in held and m != primary and not state.lost_data(m, held[m])]
     testifying = [m for m in reporters if m not in forgetful]
     if target == primary and state.required_gtids <= held[target]:

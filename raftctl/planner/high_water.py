@@ -6,7 +6,6 @@ cause. The leader remembers what the primary has committed, and promotes nobody 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from functools import reduce
 from itertools import takewhile
 from typing import Final
 
@@ -175,7 +174,7 @@ def needs_purged(state: ClusterState, me: str, seen: MySQLObservation, reports: 
 
 def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
     """Return what the primary is known to have committed. In a change of primary, the previous one counts."""
-    seen = view.members.get(state.primary or state.previous_primary)
+    seen = view.members.get(state.last_primary)
     if seen is None:
         return GTIDSet()
     its_epoch = _primary_epoch(state)
@@ -192,9 +191,9 @@ def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
 def missing_text(state: ClusterState, view: ClusterView, reports: Collection[MemberReport]) -> str:
     """Name what the primary has committed, and these members together lack. "" if there is nothing."""
     missing = GTIDSet() if state.is_async else committed(state, view)
-    writer = state.primary or state.previous_primary
+    writer = state.last_primary
     if state.engine is Engine.GROUP:  # any member may have been the primary, without an entry in the log
-        writer, missing = "the group", reduce(GTIDSet.__or__, map(_lost_of_the_group, reports), missing)
+        writer, missing = "the group", missing | GTIDSet.union_of(map(_lost_of_the_group, reports))
     for report in reports:
         missing = missing - report.on_disk - report.harmless
     if not missing:
@@ -213,7 +212,7 @@ def would_lose(state: ClusterState, view: ClusterView, reports: Collection[Membe
     """Refuse a failover to these members if together they lack what the primary has committed."""
     if not (what := missing_text(state, view, reports)):
         return None
-    primary = state.primary or state.previous_primary
+    primary = state.last_primary
     start = "" if view.up(state, primary) else f" Start {primary} to lose nothing."
     return Refusal(Reason.WOULD_LOSE_WRITES, f"{what}.{start} To go on without them, run `{FLAG}`", primary)
 

@@ -1,10 +1,12 @@
-"""Carry out membership changes, move a drained primary, and rebuild members with damaged data.
+"""The leader's steps with both engines: membership changes, a switchover's target, and members with damaged data.
 
 A damaged replica is rebuilt as if an operator had asked for it. The rebuild does not start while commits need
 acknowledgements from that replica. A damaged primary is rebuilt after a switchover.
 A failover promotes a damaged member only if no other member has every acknowledged write (`failover.choose`)."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 import msgspec
 
@@ -13,7 +15,8 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
-from raftctl.planner.refusal import Reason, Refusal, paused_text
+from raftctl.planner.refusal import Reason, Refusal, drained, not_automatic
+from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
@@ -95,11 +98,8 @@ def replace_primary(
     If automatic failover is off, the refusal tells the operator to switch over by hand. `then` is added to that advice.
     `pause`: seconds to wait after the last state change, because each failed switchover interrupts clients."""
     name = state.primary
-    if state.paused is not None:
-        return [Refusal(Reason.PAUSED, f"{why}; {paused_text(state.paused)}", name)]
-    if not state.settings.failover_automatic:
-        text = f"{why}; failover.automatic is false: run `raftctl switchover`{then}"
-        return [Refusal(Reason.AUTOMATIC_OFF, text, name)]
+    if refusal := not_automatic(state, why, f"`raftctl switchover`{then}", name):
+        return [refusal]
     if view.version_seconds < pause:
         text = f"{why}; a switchover begins when the cluster has not changed for {pause:g} s"
         return [Refusal(Reason.COOLDOWN, text, name)]
@@ -109,3 +109,15 @@ def replace_primary(
     if isinstance(decided, BeginSwitchover):
         return msgspec.structs.replace(decided, why=why)
     return [Refusal(reason, f"{why}, and nobody can take over", name), *decided]
+
+
+def switchover_target(
+    state: ClusterState, view: ClusterView, target: str, refuse: Callable[[str], Refusal | None]
+) -> str | list[Refusal]:
+    """Return `target`, or without one the best member that may take over. `refuse` has the engine's objections."""
+    candidates = [target] if target else [m for m in state.data_members if m != state.primary and not state.is_to_go(m)]
+    refusals = {m: drained(state, m) or refuse(m) for m in candidates}
+    fit = [m for m in candidates if refusals[m] is None]
+    if not fit:
+        return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
+    return min(fit, key=lambda m: (len(failures_in(state, view, m)), -state.members[m].priority, m))

@@ -183,7 +183,7 @@ class Membership:
             hint = f"run `raftctl member remove {name}`, set raftctl_role: {role}, then run `raftctl member add {name}`"
             return Refusal(Reason.INVALID_ROLE, text, name, hint)
         if role is MemberRole.DATA:
-            return _silent(state, view, name) or _errant(state, view, name) or unfit_as_data(state, view, name)
+            return _silent(state, view, name) or _errant(state, view, name) or _unfit_as_data(state, view, name)
         if name == state.primary:
             return Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary", name, "run `raftctl switchover` first")
         return _under_way(state, name) or _last(state, name) or self.refuse_removal(state, view, name)
@@ -307,8 +307,7 @@ def _is_rebuilt(state: ClusterState, view: ClusterView, member: str, old_uuid: s
     """Whether the member's rebuild is done: its mysqld has a new server UUID.
 
     If the member may acknowledge writes, it must also replicate again."""
-    report = view.up(state, member)
-    seen = report.observation if report else None
+    seen = view.observation(state, member)
     is_new = seen is not None and seen.server_uuid != old_uuid
     return is_new and (member not in state.sync_set or _follows(state, view, member))
 
@@ -347,9 +346,7 @@ def _does_its_duty(state: ClusterState, view: ClusterView, name: str) -> bool:
 
 
 def _follows(state: ClusterState, view: ClusterView, name: str) -> bool:
-    report = view.up(state, name)
-    is_replica = report is not None and report.mysql is not None and report.mysql.state is MySQLState.REPLICA
-    return is_replica and receives(state, report)
+    return view.mysql_state(state, name) is MySQLState.REPLICA and receives(state, view.up(state, name))
 
 
 # --- refusals ---------------------------------------------------------------------------------------
@@ -403,7 +400,7 @@ def _silent(state: ClusterState, view: ClusterView, name: str) -> Refusal | None
         return Refusal(
             Reason.NOT_REPORTING, f"{name}'s controller does not report", name, "start it, or read its log on the host"
         )
-    if view.up(state, name) is None and not _is_rebuilding(view, name):
+    if view.up(state, name) is None and view.mysql_state(state, name) is not MySQLState.REBUILDING:
         stall = disk_stall(view.report(state, name))
         hint = (
             "check that disk"
@@ -426,31 +423,8 @@ def _rebuild_hint(state: ClusterState, name: str) -> str:
     return f"`raftctl member rebuild {name}` replaces its data with a copy of {state.primary}'s"
 
 
-def _is_rebuilding(view: ClusterView, name: str) -> bool:
-    mysql = view.members[name].report.mysql
-    return mysql is not None and mysql.state is MySQLState.REBUILDING
-
-
-# --- words for people -------------------------------------------------------------------------------
-
-
-def _called(role: MemberRole) -> str:
-    return "a witness, without MySQL" if role is MemberRole.WITNESS else f"a member with the role {role}"
-
-
-def _note(note: str) -> str:
-    return f'. Its controller reports "{note}"' if note else ""
-
-
-def _warning(voters: int) -> str:
-    return "" if voters % 2 else f" ({voters} voters tolerate no more failures than {voters - 1})"
-
-
-# Whether an async member may get the role data: it must be fit, and make no other member unfit.
-
-
-def unfit_as_data(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
-    """Return why the member, which reports, cannot have the role data. None if it can."""
+def _unfit_as_data(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """Refuse the role data for an async member, which reports, if it would be unfit or make another member unfit."""
     report = view.members[name].report
     if why := report.fitness.unfit_as_data:
         return Refusal(Reason.INVALID_ROLE, f"{name} would be unfit as a data member: {why}", name)
@@ -477,3 +451,18 @@ def _filters(view: ClusterView, name: str) -> frozenset[str] | None:
     """Return the member's last known filters."""
     shared = view.members[name].report.fitness.shared if name in view.members else None
     return None if shared is None or shared.filters is None else frozenset(shared.filters)
+
+
+# --- words for people -------------------------------------------------------------------------------
+
+
+def _called(role: MemberRole) -> str:
+    return "a witness, without MySQL" if role is MemberRole.WITNESS else f"a member with the role {role}"
+
+
+def _note(note: str) -> str:
+    return f'. Its controller reports "{note}"' if note else ""
+
+
+def _warning(voters: int) -> str:
+    return "" if voters % 2 else f" ({voters} voters tolerate no more failures than {voters - 1})"

@@ -30,6 +30,10 @@ class Verdict(msgspec.Struct, frozen=True):
     reshape: Reshape | None = None
     successors: tuple[str, ...] = ()
 
+    @classmethod
+    def of(cls, decided: AnyCommand | list[Refusal]) -> Verdict:
+        return cls(refusals=tuple(decided)) if isinstance(decided, list) else cls(decided)
+
 
 class LocalContext(msgspec.Struct, frozen=True):
     """What the controller knows besides the cluster state and the observation.

@@ -89,6 +89,15 @@ def paused_text(pause: Pause) -> str:
     return "automatic failover is paused" + (f": {pause.reason}" if pause.reason else "")
 
 
+def not_automatic(state: ClusterState, why: str, advice: str, member: str = "") -> Refusal | None:
+    """Refuse to act on the fault `why` while automatic failover is paused or off. `advice`: what a person can run."""
+    if state.paused is not None:
+        return Refusal(Reason.PAUSED, f"{why}; {paused_text(state.paused)}", member)
+    if not state.settings.failover_automatic:
+        return Refusal(Reason.AUTOMATIC_OFF, f"{why}; failover.automatic is false: run {advice}", member)
+    return None
+
+
 def unknown_target(state: ClusterState, target: str) -> Refusal | None:
     if target not in state.members:
         return Refusal(Reason.UNKNOWN_MEMBER, f"{target} is not a member", target)

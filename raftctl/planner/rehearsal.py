@@ -60,7 +60,7 @@ def twin(state: ClusterState, me: str, seen: MySQLObservation | None, reports: M
     """Say which member has this server's UUID or id, if this one must give way. No rehearsal shows that.
 
     A replica gives way to the primary, an async member to a data member, and else the later name to the earlier."""
-    primary = state.primary or state.previous_primary
+    primary = state.last_primary
     if seen is None or state.engine is Engine.GROUP or me not in state.members:  # a group refuses the second one
         return ""
 

@@ -30,61 +30,6 @@ from raftctl.planner.view import ClusterView
 NOTHING_TO_DO = "nothing to do: the member is healthy"
 
 
-# Requests to drain a member, and to end that. For both engines. A drained member goes on acknowledging, so the cluster
-# is as durable as before. Outside the sync set it could receive a write that no successor has, and would need a CLONE
-# just when a new primary waits for it.
-
-
-def request_drain(
-    state: ClusterState, view: ClusterView, rules: Membership, request: DrainRequest
-) -> DrainMember | list[Refusal]:
-    """Drain a replica if writes can go on without it. For a drained member, only the end changes."""
-    name = request.name
-    refusal = not_steady(state) or unknown_member(state, name)
-    if refusal or (refusal := None if name in state.drains else _needed(state, view, rules, name)):
-        return [refusal]
-    return DrainMember(
-        based_on=state.version, member=name, seconds=request.seconds, reason=request.reason, by=request.by
-    )
-
-
-def request_undrain(state: ClusterState, name: str, *, by: str) -> Undrain | list[Refusal]:
-    """Return [] if the member is not drained."""
-    if refusal := unknown_member(state, name):
-        return [refusal]
-    return Undrain(member=name, by=by) if name in state.drains else []
-
-
-def _needed(state: ClusterState, view: ClusterView, rules: Membership, name: str) -> Refusal | None:
-    if state.members[name].role is MemberRole.WITNESS:
-        return Refusal(Reason.NOT_A_DATA_MEMBER, f"{name} is a witness: it has no MySQL to drain", name)
-    if name == state.primary:
-        return Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary", name, "run `raftctl switchover` first")
-    # Somebody may stop a drained member at any time, so none of them counts.
-    others = [m for m in state.data_members if m in state.drains and m != state.primary]
-    without = msgspec.structs.replace(view, members={m: seen for m, seen in view.members.items() if m not in others})
-    refusal = rules.refuse_rebuild(state, without, name)
-    if refusal is None:
-        return None
-    if not others:
-        hint = (
-            "bring the missing replicas back. To keep an applier stopped without a drain, run `raftctl pause --for 2h`"
-        )
-        return msgspec.structs.replace(refusal, hint=hint)
-    text = f"{', '.join(others)} is drained already, and writes could stop without {name} too"
-    return Refusal(refusal.reason, text, name, f"run `raftctl member undrain {others[0]}` first")
-
-
-def steps(command: DrainMember | Undrain) -> tuple[str, ...]:
-    name = command.member
-    if isinstance(command, Undrain):
-        return (f"{name} gets reads again and may be promoted. raftctl starts its applier if that is stopped",)
-    return (
-        f"{name} gets no reads, and is promoted only if no other member can be",
-        f"raftctl leaves a stopped applier on {name} alone, until the primary changes",
-    )
-
-
 class RequestPlan(msgspec.Struct, frozen=True):
     """How the leader carries out a request.
 
@@ -107,8 +52,10 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
         if isinstance(change, list):
             return change
         return RequestPlan(change, rules.steps_of_change(state, change), change.target)
-    if isinstance(request, DrainRequest | UndrainRequest):
-        return _plan_drain(rules.membership_rules, state, view, request)
+    if isinstance(request, DrainRequest):
+        return _plan_drain(state, view, rules.membership_rules, request)
+    if isinstance(request, UndrainRequest):
+        return _plan_undrain(state, request.name, by=request.by)
     command = _member_command(rules.membership_rules, state, view, request)
     if isinstance(command, list):
         return command or RequestPlan(None, (NOTHING_TO_DO,))
@@ -148,19 +95,6 @@ def plan_stop(state: ClusterState, view: ClusterView, by: str) -> RequestPlan | 
     return plan
 
 
-def _plan_drain(
-    membership: Membership, state: ClusterState, view: ClusterView, request: DrainRequest | UndrainRequest
-) -> RequestPlan | list[Refusal]:
-    command = (
-        request_drain(state, view, membership, request)
-        if isinstance(request, DrainRequest)
-        else request_undrain(state, request.name, by=request.by)
-    )
-    if isinstance(command, list):
-        return command or RequestPlan(None, (f"nothing to do: {request.name} is not drained",))
-    return RequestPlan(command, steps(command), request.name)
-
-
 def _member_command(
     membership: Membership,
     state: ClusterState,
@@ -180,7 +114,66 @@ def _member_command(
             return membership.request_set(state, view, name, role=role, zone=zone, priority=priority, by=by)
 
 
-# When the leader may raise the cluster version (`cluster/versions.py`), and what must wait for an upgrade.
+# --- drains -------------------------------------------------------------------------------------------
+
+
+def _plan_drain(
+    state: ClusterState, view: ClusterView, rules: Membership, request: DrainRequest
+) -> RequestPlan | list[Refusal]:
+    command = request_drain(state, view, rules, request)
+    steps = (
+        f"{request.name} gets no reads, and is promoted only if no other member can be",
+        f"raftctl leaves a stopped applier on {request.name} alone, until the primary changes",
+    )
+    return command if isinstance(command, list) else RequestPlan(command, steps, request.name)
+
+
+def _plan_undrain(state: ClusterState, name: str, *, by: str) -> RequestPlan | list[Refusal]:
+    if refusal := unknown_member(state, name):
+        return [refusal]
+    if name not in state.drains:
+        return RequestPlan(None, (f"nothing to do: {name} is not drained",))
+    step = f"{name} gets reads again and may be promoted. raftctl starts its applier if that is stopped"
+    return RequestPlan(Undrain(member=name, by=by), (step,), name)
+
+
+def request_drain(
+    state: ClusterState, view: ClusterView, rules: Membership, request: DrainRequest
+) -> DrainMember | list[Refusal]:
+    """Drain a replica if writes can go on without it. For a drained member, only the end changes.
+
+    A drained member goes on acknowledging, so the cluster is as durable as before. Outside the sync set it could
+    receive a write that no successor has, and would need a CLONE just when a new primary waits for it."""
+    name = request.name
+    refusal = not_steady(state) or unknown_member(state, name)
+    if refusal or (refusal := None if name in state.drains else _needed(state, view, rules, name)):
+        return [refusal]
+    return DrainMember(
+        based_on=state.version, member=name, seconds=request.seconds, reason=request.reason, by=request.by
+    )
+
+
+def _needed(state: ClusterState, view: ClusterView, rules: Membership, name: str) -> Refusal | None:
+    if state.members[name].role is MemberRole.WITNESS:
+        return Refusal(Reason.NOT_A_DATA_MEMBER, f"{name} is a witness: it has no MySQL to drain", name)
+    if name == state.primary:
+        return Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary", name, "run `raftctl switchover` first")
+    # Somebody may stop a drained member at any time, so none of them counts.
+    others = [m for m in state.data_members if m in state.drains and m != state.primary]
+    without = msgspec.structs.replace(view, members={m: seen for m, seen in view.members.items() if m not in others})
+    refusal = rules.refuse_rebuild(state, without, name)
+    if refusal is None:
+        return None
+    if not others:
+        hint = (
+            "bring the missing replicas back. To keep an applier stopped without a drain, run `raftctl pause --for 2h`"
+        )
+        return msgspec.structs.replace(refusal, hint=hint)
+    text = f"{', '.join(others)} is drained already, and writes could stop without {name} too"
+    return Refusal(refusal.reason, text, name, f"run `raftctl member undrain {others[0]}` first")
+
+
+# --- what must wait for an upgrade (`cluster/versions.py`) --------------------------------------------
 
 
 def raise_version(state: ClusterState, view: ClusterView, version: int, *, by: str) -> RaiseVersion | list[Refusal]:

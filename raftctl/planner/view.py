@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import ReceiverState
+from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal
 
@@ -93,6 +95,21 @@ class ClusterView(msgspec.Struct, frozen=True):
         mysql = report.mysql if report else None
         return report if mysql and mysql.state in UP_STATES and not mysql.disk_stalled else None
 
+    def observation(self, state: ClusterState, member: str) -> MySQLObservation | None:
+        """Return what the member's mysqld shows, if the member is `up`."""
+        report = self.up(state, member)
+        return report.observation if report else None
+
+    def mysql_state(self, state: ClusterState, member: str) -> MySQLState | None:
+        """Return the state of the member's mysqld. None for a witness, and without a fresh report."""
+        report = self.report(state, member)
+        return report.mysql.state if report and report.mysql else None
+
+    def fenced(self, state: ClusterState, members: Iterable[str]) -> dict[str, MemberReport]:
+        """Return the last reports, however old, of those `members` that are fenced in this epoch."""
+        reports = {m: self.members[m].report for m in members if m in self.members}
+        return {m: report for m, report in reports.items() if report.fenced_epoch == state.epoch}
+
     def why_not_up(self, state: ClusterState, member: str) -> Refusal:
         """Say why the member is unusable: its controller, its mysqld or its disk. Call it only if `up` returns None."""
         report = self.report(state, member)
@@ -106,6 +123,11 @@ class ClusterView(msgspec.Struct, frozen=True):
         """Whether the member's controller is in a crash loop. It reports at each start, so it hardly seems silent."""
         seen = self.members.get(member)
         return seen is not None and seen.brief_lives >= CRASH_LOOP_LIVES
+
+    def silence_seconds(self, member: str) -> float:
+        """Return how long this leader has listened for the member in vain."""
+        seen = self.members.get(member)
+        return min(seen.age if seen else float("inf"), self.listening_seconds)
 
     def silent(self, state: ClusterState, member: str) -> bool:
         """Whether no report from `member` has arrived for `silence_deadline` seconds."""
@@ -125,7 +147,7 @@ def receives(state: ClusterState, report: MemberReport | None) -> bool:
 
     Healthy means that both mysqld and its disk are working.
     With Group Replication, a member counts as replicating if it can reach a majority of the group."""
-    observation = report.mysql.observation if report and report.mysql else None
+    observation = report.observation if report else None
     if report is None or report.mysql is None or report.mysql.state not in UP_STATES or report.mysql.disk_stalled:
         return False
     if observation is not None and observation.group is not None and observation.group.members:

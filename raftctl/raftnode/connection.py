@@ -1,4 +1,4 @@
-"""One TCP connection between two controllers, with a handshake and failure detection.
+"""One TCP connection between two controllers, with the peer's address, a handshake and failure detection.
 
 Each of these failures closes the connection and calls `on_closed(connection, reason)` exactly once:
 
@@ -248,11 +248,8 @@ def _set_options(sock: socket.socket, dead_after: float) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, round(dead_after * 1000))
 
 
-# Resolve the host names of peers in the background, because DNS may be slow.
-
-
 class PeerAddress:
-    """Finds the IP address of a peer, whose `host` is a host name or an IP address.
+    """Finds the IP address of a peer, whose `host` is a host name or an IP address. DNS may be slow.
 
     A name resolves only to IPv4, because a controller that is configured with a name listens only on IPv4."""
 

@@ -4,8 +4,7 @@ The command also lets an operator choose whose data to keep, when raftctl cannot
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
-from functools import reduce
+from collections.abc import Collection, Mapping
 
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.group import needed_reporters
@@ -49,7 +48,7 @@ def founders(state: ClusterState, held: Mapping[str, GTIDSet]) -> list[str]:
     held = _without_new(state, held)
     if _emptied(state, held):
         return []
-    everything = _union(held.values()) | state.required_gtids
+    everything = GTIDSet.union_of(held.values()) | state.required_gtids
     return [name for name, own in held.items() if everything <= own]
 
 
@@ -57,8 +56,8 @@ def _without_new(state: ClusterState, held: Mapping[str, GTIDSet]) -> Mapping[st
     """Leave out the members that are new and have received nothing from the group yet.
 
     The last primary never counts as new, even if its data are gone."""
-    new = {name for name in held if name in state.joining and name != (state.primary or state.previous_primary)}
-    known = _union(own for name, own in held.items() if name not in new) | state.required_gtids
+    new = {name for name in held if name in state.joining and name != state.last_primary}
+    known = GTIDSet.union_of(own for name, own in held.items() if name not in new) | state.required_gtids
     return {name: own for name, own in held.items() if name not in new or known & own}
 
 
@@ -69,11 +68,7 @@ def _emptied(state: ClusterState, held: Mapping[str, GTIDSet]) -> list[str]:
 
 
 def _without(held: Mapping[str, GTIDSet], name: str) -> GTIDSet:
-    return _union(own for other, own in held.items() if other != name)
-
-
-def _union(sets: Iterable[GTIDSet]) -> GTIDSet:
-    return reduce(GTIDSet.__or__, sets, GTIDSet())
+    return GTIDSet.union_of(own for other, own in held.items() if other != name)
 
 
 def proves_all_acknowledged(state: ClusterState, replicas: Collection[str]) -> bool:
@@ -109,6 +104,6 @@ def explain_diverged(state: ClusterState, held: Mapping[str, GTIDSet]) -> str:
         elif alone := own - _without(held, name):
             listed = str(alone) if len(str(alone)) <= _SHOWN else f"{str(alone)[:_SHOWN]}..."
             parts.append(f"{alone.count()} transactions are only on {name} ({listed})")
-    if gone := state.required_gtids - _union(held.values()):
+    if gone := state.required_gtids - GTIDSet.union_of(held.values()):
         parts.append(f"{gone.count()} acknowledged transactions are missing on all members")
     return f"no member is known to have all transactions: {'; '.join(parts)}{choose_data(state)}"

@@ -45,7 +45,7 @@ from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.member_changes import keep_members, replace_primary
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Verdict
-from raftctl.planner.refusal import Reason, Refusal, paused_text
+from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView, disk_stall
 
@@ -97,9 +97,8 @@ def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
     primaries = [name for name in names if name not in state.locked]
     wanted = state.target or state.primary
     name = wanted if wanted in primaries else next(iter(primaries), "")
-    report = view.up(state, name)
     # Lost members must not be locked out before the primary has applied all that it received.
-    return name if is_ready_primary(state, report.observation if report else None) else ""
+    return name if is_ready_primary(state, view.observation(state, name)) else ""
 
 
 def _follow(state: ClusterState, elected: str) -> Verdict:
@@ -110,7 +109,7 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
     """Replace the primary for what the group does not notice: a hanging mysqld or disk, or a missing controller."""
     primary = name_of(state, view, group.primary) if group.primary and not group.has_several_primaries else ""
     report = view.report(state, primary)
-    hangs = report is not None and report.mysql is not None and report.mysql.state is MySQLState.UNRESPONSIVE
+    hangs = view.mysql_state(state, primary) is MySQLState.UNRESPONSIVE
     is_unattended = unattended_seconds(state, view, primary, group) >= state.settings.silence_deadline
     cannot_write = bool(disk_stall(report)) and group.reachable > 2  # a group of two would lose its majority with it
     if (hangs or is_unattended or cannot_write) and primary in state.sync_set and primary != state.primary:
@@ -122,8 +121,7 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
         why, pause = f"{state.primary}'s controller {what}, so load balancers find no primary", UNATTENDED_SECONDS
     if not why:
         return Verdict()  # the group elects another primary
-    decided = replace_primary(state, view, membership_rules, Reason.PRIMARY_UNHEALTHY, why, pause=pause)
-    return Verdict(refusals=tuple(decided)) if isinstance(decided, list) else Verdict(decided)
+    return Verdict.of(replace_primary(state, view, membership_rules, Reason.PRIMARY_UNHEALTHY, why, pause=pause))
 
 
 def _finish_switchover(state: ClusterState, view: ClusterView, elected: str) -> Verdict:
@@ -142,8 +140,8 @@ def _maintain(state: ClusterState, view: ClusterView, group: GroupView) -> Verdi
     kept = keep_members(state, view, membership_rules)
     if kept.command is not None:
         return kept
-    admitted = next(filter(None, (admit(state, view, name) for name in state.locked)), None)
-    command = admitted or let_go(state, view) or _lock_out_lost(state, view, group)
+    admitted = next(filter(None, (_admit(state, view, name) for name in state.locked)), None)
+    command = admitted or _let_go(state, view) or _lock_out_lost(state, view, group)
     return msgspec.structs.replace(kept, command=command)
 
 
@@ -166,11 +164,9 @@ def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the member is lost: its controller is silent, or its mysqld does not work.
 
     A member that runs CLONE is not lost. raftctl locks a lost member's account, and CLONE needs that account."""
-    report = view.report(state, name)
-    if report is None:
+    if view.report(state, name) is None:
         return view.silent(state, name)
-    is_rebuilding = report.mysql is not None and report.mysql.state is MySQLState.REBUILDING
-    return view.up(state, name) is None and not is_rebuilding
+    return view.up(state, name) is None and view.mysql_state(state, name) is not MySQLState.REBUILDING
 
 
 # --- the group is lost ------------------------------------------------------------------------------
@@ -178,10 +174,8 @@ def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
 
 def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
     """Decide whether and how to begin a failover when no member of the group can commit."""
-    if state.paused is not None:
-        return _wait(Reason.PAUSED, f"the group is lost; {paused_text(state.paused)}")
-    if not state.settings.failover_automatic:
-        return _wait(Reason.AUTOMATIC_OFF, "the group is lost; failover.automatic is false: run `raftctl failover`")
+    if refusal := not_automatic(state, "the group is lost", "`raftctl failover`"):
+        return Verdict(refusals=(refusal,))
     blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
     survivor = state.primary if state.primary in blocked else next(iter(blocked), "")
     # With XCOM, locking an account does not keep the lost member out.
@@ -237,8 +231,7 @@ def _has_all_writes(state: ClusterState, view: ClusterView, survivor: str) -> bo
 
     Such a primary has every acknowledged write on disk, so it can bootstrap a new group. The alternative is slower:
     group_replication_force_members needs 7 seconds per waiting commit."""
-    report = view.up(state, survivor)
-    seen = report.observation if report else None
+    seen = view.observation(state, survivor)
     if survivor != state.primary or seen is None or seen.group is None:
         return False
     return seen.group.is_primary and not seen.group.has_several_primaries and not seen.read_only
@@ -246,11 +239,7 @@ def _has_all_writes(state: ClusterState, view: ClusterView, survivor: str) -> bo
 
 def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     """Choose who bootstraps the group again: a member with everyone's transactions (rule R4)."""
-    left: dict[str, MemberReport] = {
-        m: view.members[m].report
-        for m in needed_reporters(state)
-        if m in view.members and view.members[m].report.fenced_epoch == state.epoch
-    }
+    left = view.fenced(state, needed_reporters(state))
     if missing := [m for m in needed_reporters(state) if m not in left]:
         if _does_not_go_on(state, view):
             why = f"{state.target} has not left the old group in time, and the lost member has returned"
@@ -274,17 +263,7 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     able = [m for m in up if not left[m].damage]
     if not able:
         return _wait(Reason.DAMAGED_DATA, explain_damaged(state, up))
-    failed = state.previous_primary if state.failover_cause == Cause.PROMOTION_STUCK else ""
-    # A founder accepts writes only after it has applied everything, so prefer one that is not behind.
-    behind = [m for m in able if (seen := left[m].observation) and not seen.holds <= seen.gtid_executed]
-    # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
-    most = max(_foreign_gtids(left[m]).count() for m in able)
-    able = [m for m in able if _foreign_gtids(left[m]).count() == most]
-    avoided = {
-        m: (m != state.target, m == failed, len(failures_in(state, view, m)), m in state.drains, m in behind)
-        for m in able
-    }
-    founder = min(able, key=lambda m: (avoided[m], -state.members[m].priority, m))
+    founder = _best_founder(state, view, left, able)
     return Verdict(
         Promote(
             based_on=state.version,
@@ -300,6 +279,20 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     )
 
 
+def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, MemberReport], able: list[str]) -> str:
+    failed = state.previous_primary if state.failover_cause == Cause.PROMOTION_STUCK else ""
+    # A founder accepts writes only after it has applied everything, so prefer one that is not behind.
+    behind = [m for m in able if (seen := left[m].observation) and not seen.holds <= seen.gtid_executed]
+    # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
+    most = max(_foreign_gtids(left[m]).count() for m in able)
+    able = [m for m in able if _foreign_gtids(left[m]).count() == most]
+    avoided = {
+        m: (m != state.target, m == failed, len(failures_in(state, view, m)), m in state.drains, m in behind)
+        for m in able
+    }
+    return min(able, key=lambda m: (avoided[m], -state.members[m].priority, m))
+
+
 def _foreign_gtids(report: MemberReport) -> GTIDSet:
     """Return the transactions that the member got in a second group."""
     seen = report.observation
@@ -311,8 +304,7 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
 
     In a failover, each member must leave the old group. The failover is stuck if `state.target` takes too long for
     this, and the other member has already left. Exception: if the target's mysqld is down, wait for its restart."""
-    report = view.report(state, state.target)
-    runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
+    runs = view.mysql_state(state, state.target) not in (None, MySQLState.DOWN)
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]
     # The target's mysqld may hang for ever, for example in CREATE USER.
     return runs and waits_for == [state.target] and view.waited_seconds > FOUNDING_SECONDS
@@ -351,7 +343,7 @@ def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupVie
 # member has on disk.
 
 
-def let_go(state: ClusterState, view: ClusterView) -> Lockout | None:
+def _let_go(state: ClusterState, view: ClusterView) -> Lockout | None:
     """Lock a member's account, but only after the member has left the group.
 
     This applies to a member that raftctl is removing or changing to the role `async`."""
@@ -362,7 +354,7 @@ def let_go(state: ClusterState, view: ClusterView) -> Lockout | None:
     return None
 
 
-def admit(state: ClusterState, view: ClusterView, name: str) -> Admit | None:
+def _admit(state: ClusterState, view: ClusterView, name: str) -> Admit | None:
     """Return a command that unlocks `name`'s account, so that it can join the group.
 
     Return None if `name` may still be in an old group, is being removed, or is changing its role to `async`."""
@@ -418,7 +410,7 @@ membership_rules: Final = Membership(
     circle="the group",
     request_switchover=request_switchover,
     may_retire=_may_retire,
-    admit=admit,
+    admit=_admit,
     refuse_removal=_leaves_too_few,
     refuse_rebuild=_needed_meanwhile,
 )

@@ -14,12 +14,11 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needs_others, present_members
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.local.actions import (
     Action,
-    AskPrimary,
     BecomePrimary,
     ChangeGroupMode,
     ChangeGroupSettings,
@@ -48,8 +47,14 @@ from raftctl.planner.local.actions import (
 from raftctl.planner.local.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
-from raftctl.planner.semi_sync.housekeeping import check_accounts, keep_next_start, keep_settings
-from raftctl.planner.semi_sync.replica import DIVERGED, GIVEN_UP
+from raftctl.planner.semi_sync.housekeeping import (
+    check_accounts,
+    compare_with,
+    keep_next_start,
+    keep_settings,
+    with_accounts,
+)
+from raftctl.planner.semi_sync.replica import DIVERGED, GIVEN_UP, INCOMPLETE, rebuild_from
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s
@@ -64,7 +69,7 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if state.phase is Phase.UNINITIALIZED:
         return LocalPlan(note="knows no cluster yet")
     plan = _decide(state, me, seen, context)
-    if LeaveGroup(kill=True) not in plan.actions and must_free_applier(state, me, seen, context):
+    if LeaveGroup(kill=True) not in plan.actions and _must_free_applier(state, me, seen, context):
         # First, because account changes, STOP GROUP_REPLICATION and a change of primary all wait for the applier.
         return msgspec.structs.replace(plan, actions=(FreeApplier(), *plan.actions))
     return plan
@@ -124,22 +129,8 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     group = view_of(seen)
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
-    if me in state.locked or not _is_in_group_by_role(state, me):
-        # In a busy group of two, leaving may cost the other member its majority. That member founds the group again.
-        return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
-    if not group.has_majority or (founds_alone(state) and state.target == me):
-        return _without_majority(state, me, seen, context)
-    # A new primary that is stuck in its backlog gives way only if the others keep their majority.
-    may_end = context.writes_held or not seen.read_only or group.reachable > 2
-    if _has_stalled(context) and may_end and state.is_failover_automatic:
-        # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
-        return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
-    # Leaving while another member is unreachable might cost the group its majority.
-    if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
-        return LocalPlan((LeaveGroup(),), note="leaves the group")
-    if state.phase is Phase.SWITCHOVER and state.previous_primary == me and context.disk_stalled:
-        # With a stalled disk, mysqld can neither commit nor become read-only.
-        return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
+    if plan := _leave_or_wait(state, me, seen, context):
+        return plan
     steps_down = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
     is_short = lacks_members(state, group)
     hold = (HoldWrites(),) if is_short and group.is_primary and not seen.is_read_only else ()
@@ -160,7 +151,29 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
             return LocalPlan((LeaveGroup(),), note="leaves the group: its data differ from the group's data")
         return LocalPlan(actions, note=_because("catches up with the group", context))
     note = _too_few(state, group) if is_short and group.is_primary else ""
-    return LocalPlan(actions + _upkeep(state, me, seen, context), note=note)
+    return LocalPlan(actions + _keep_online_member(state, me, seen, context), note=note)
+
+
+def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Plan for a member that must leave its group, or whose group cannot commit. Return None for any other."""
+    group = view_of(seen)
+    if me in state.locked or not _is_in_group_by_role(state, me):
+        # In a busy group of two, leaving may cost the other member its majority. That member founds the group again.
+        return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
+    if not group.has_majority or (founds_alone(state) and state.target == me):
+        return _without_majority(state, me, seen, context)
+    # A new primary that is stuck in its backlog gives way only if the others keep their majority.
+    may_end = context.writes_held or not seen.read_only or group.reachable > 2
+    if _has_stalled(context) and may_end and state.is_failover_automatic:
+        # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
+        return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
+    # Leaving while another member is unreachable might cost the group its majority.
+    if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
+        return LocalPlan((LeaveGroup(),), note="leaves the group")
+    if state.phase is Phase.SWITCHOVER and state.previous_primary == me and context.disk_stalled:
+        # With a stalled disk, mysqld can neither commit nor become read-only.
+        return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
+    return None
 
 
 def _has_stalled(context: LocalContext) -> bool:
@@ -191,7 +204,9 @@ def _too_few(state: ClusterState, group: GroupView) -> str:
     return f"its group has only {count}. Writes go on when enough are back"
 
 
-def _upkeep(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+def _keep_online_member(
+    state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext
+) -> tuple[Action, ...]:
     """Keep the settings and accounts of a member that is ONLINE."""
     group = view_of(seen)
     actions = keep_settings(seen)
@@ -268,12 +283,11 @@ def _keep_locks(state: ClusterState, me: str, seen: MySQLObservation, context: L
     others = tuple(m for m in state.locked if m != me)
     actions: tuple[Action, ...] = ()
     if context.proofs.accounts != state.accounts:
-        names = tuple((m.name, m.uid) for m in state.members.values() if m.mysql)
-        actions += (KeepAccounts(state.accounts, names, others),)
+        actions += (KeepAccounts(state.accounts, with_accounts(state), others),)
     if context.proofs.locked != others:
         actions += (LockAccounts(others),)
     # Writes wait for this member, so end backups that block account statements. A late ForceGroup takes a minute.
-    if actions and is_awaited(state, me, view_of(seen)) and (context.held_up or state.phase is Phase.FAILOVER):
+    if actions and _writes_wait_for(state, me, view_of(seen)) and (context.held_up or state.phase is Phase.FAILOVER):
         return (FreeAccounts(), *actions)
     # A member that this server refuses is ONLINE as long as a third one passes their messages on. When that one fails,
     # these two have no majority. So an unlock does not wait for a backup, but a lock does.
@@ -324,7 +338,7 @@ def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
         return LocalPlan((LeaveGroup(),), note="has left the group")
     # The primary answers only if the group can commit. A group that still works has lost no acknowledged write.
     if context.proofs.primary_executed is None:
-        return LocalPlan((AskPrimary(state.primary),), note=f"compares its transactions with {state.primary}")
+        return compare_with(state.primary)
     return LocalPlan(note="has left the group permanently")
 
 
@@ -332,32 +346,31 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     """Join the group. Rebuild this member first if its data are missing or unusable."""
     primary, group = state.primary, view_of(seen)
     if group.is_foreign and not (context.incomplete or context.unverified):
-        return LocalPlan((Rebuild(primary, SECOND_GROUP),), note=f"is rebuilt: {SECOND_GROUP}")
+        return rebuild_from(primary, SECOND_GROUP)
     if context.incomplete or state.rebuilds.get(me) == seen.server_uuid:
-        return LocalPlan((Rebuild(primary, "a CLONE did not finish" if context.incomplete else "requested"),))
+        return LocalPlan((Rebuild(primary, INCOMPLETE if context.incomplete else "requested"),))
     if context.unverified:
         return LocalPlan(note="checks the cloned data")
-    if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
+    if seen.receiver_runs:
         # Whatever it received after the primary's answer would look errant.
         return LocalPlan((StopReceiver(),), note=f"leaves {seen.channel.source}")
     if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
-        return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+        return compare_with(primary)
     errant = seen.holds - (context.proofs.primary_executed | state.required_gtids)
     if errant:
         why = f"it has {errant.count()} transactions that {primary} lacks: {errant}"
-        return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}", errant=errant)
+        return rebuild_from(primary, why, errant=errant)
     if context.has_given_up:
-        return LocalPlan((Rebuild(primary, GIVEN_UP),), note=f"is rebuilt: {GIVEN_UP}")
+        return rebuild_from(primary, GIVEN_UP)
     if not seen.gtid_executed and (context.lost or not _is_new(state, context.proofs.primary_executed)):
-        return LocalPlan((Rebuild(primary, "it has no data"),), note="is rebuilt: it has no data")
+        return rebuild_from(primary, "it has no data")
     if context.needs_purged:  # else MySQL would run CLONE by itself, and keep nothing (rule R15)
-        why = f"all others have purged binary logs that {me} needs"
-        return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}")
+        return rebuild_from(primary, f"all others have purged binary logs that {me} needs")
     if error := _lasting_error(seen, context):
         why = f"it cannot apply the group's transactions: {error}"
         if not context.may_rebuild:
             return LocalPlan(note=f"is rebuilt again after a pause, because {why}")
-        return LocalPlan((Rebuild(primary, why),), note=f"is rebuilt: {why}")
+        return rebuild_from(primary, why)
     if seen.channel is not None:  # the channel is left from the time when this was an async member
         return LocalPlan((ForgetSource(),), note="applies what it has received, then joins the group")
     join = (JoinGroup(),) if context.may_join else ()
@@ -376,6 +389,36 @@ def _lasting_error(seen: MySQLObservation, context: LocalContext) -> str:
     if diverged or (context.applier_fails_for_good and not context.disk_stalled):
         return view_of(seen).error or (f"applier: MySQL error {diverged}" if diverged else context.group_error)
     return ""
+
+
+# --- clients' locks: none may hold up a member for which writes wait ---------------------------------
+
+
+def _writes_wait_for(state: ClusterState, me: str, group: GroupView) -> bool:
+    """Whether this member is to become the primary, or is outside a group that is too small without it."""
+    if state.phase is not Phase.STEADY:
+        return me in (state.target, state.primary)
+    is_needed = me in state.sync_set and len(state.sync_set) <= members_needed(state)
+    return not group.members and is_needed and needs_others(state, group)
+
+
+def _must_free_applier(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether to end the sessions that block the applier, if there are any."""
+    group = seen.group
+    if group is None or not group.members or group.is_foreign:
+        return False
+    has_backlog = not seen.holds <= seen.gtid_executed
+    if group.is_primary and group.has_majority:
+        # After a switchover, the only primary is writable, but delays its clients until it has applied everything.
+        return context.held_up and (seen.read_only or (has_backlog and not group.has_several_primaries))
+    if not context.confirmed:
+        return False
+    if lacks_members(state, group):  # the backlog of the recovery channel is not observed
+        return context.held_up or group.state is GroupState.RECOVERING
+    # A failover waits until each member has left the old group.
+    must_leave = state.phase is Phase.FAILOVER and group.state is GroupState.ERROR and me in state.sync_set
+    # Do not wait for `held_up`: the next action may block for a minute, and no probe runs meanwhile.
+    return (has_backlog or context.held_up) and (must_leave or _writes_wait_for(state, me, group))
 
 
 # --- reporting --------------------------------------------------------------------------------------
@@ -423,33 +466,3 @@ def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: L
     """Return None: in a MySQL group, commits wait for its majority, not for semi-sync acknowledgements."""
     del state, me, seen, context
     return None
-
-
-# When the writes of a MySQL group wait for one member. Then no client's lock may hold this member up.
-
-
-def is_awaited(state: ClusterState, me: str, group: GroupView) -> bool:
-    """Whether this member is to become the primary, or is outside a group that is too small without it."""
-    if state.phase is not Phase.STEADY:
-        return me in (state.target, state.primary)
-    is_needed = me in state.sync_set and len(state.sync_set) <= members_needed(state)
-    return not group.members and is_needed and needs_others(state, group)
-
-
-def must_free_applier(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:
-    """Whether to end the sessions that block the applier, if there are any."""
-    group = seen.group
-    if group is None or not group.members or group.is_foreign:
-        return False
-    has_backlog = not seen.holds <= seen.gtid_executed
-    if group.is_primary and group.has_majority:
-        # After a switchover, the only primary is writable, but delays its clients until it has applied everything.
-        return context.held_up and (seen.read_only or (has_backlog and not group.has_several_primaries))
-    if not context.confirmed:
-        return False
-    if lacks_members(state, group):  # the backlog of the recovery channel is not observed
-        return context.held_up or group.state is GroupState.RECOVERING
-    # A failover waits until each member has left the old group.
-    must_leave = state.phase is Phase.FAILOVER and group.state is GroupState.ERROR and me in state.sync_set
-    # Do not wait for `held_up`: the next action may block for a minute, and no probe runs meanwhile.
-    return (has_backlog or context.held_up) and (must_leave or is_awaited(state, me, group))

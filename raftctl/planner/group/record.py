@@ -78,7 +78,7 @@ def _is_of_the_cluster(record: GroupRecord, state: ClusterState, me: str, group:
     if record.entry is Entry.JOIN:
         return True
     # Somebody has started it by hand. That does no harm in the group of the primary.
-    primary = state.primary or state.previous_primary
+    primary = state.last_primary
     if primary == me:
         return 2 * len(group.members) > len(state.sync_set)
     return primary in state.members and group.lists(state.members[primary].mysql)

@@ -10,9 +10,9 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_missing
 from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
+from raftctl.planner.member_changes import switchover_target
 from raftctl.planner.plans import Start
-from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
-from raftctl.planner.rehearsal import failures_in
+from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
 
 
@@ -41,15 +41,11 @@ def request_switchover(
         return [Refusal(Reason.PRIMARY_UNHEALTHY, text, state.primary)]
     if not stalled and (refusal := _held_up(state, view, groups)):
         return [refusal]
-    going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
-    candidates = [target] if target else [m for m in state.data_members if m not in going]
-    refusals = {
-        m: drained(state, m) or unfit(state, view, m) or (None if stalled else _lagging(view, m)) for m in candidates
-    }
-    fit = [m for m in candidates if refusals[m] is None]
-    if not fit:
-        return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    chosen = min(fit, key=lambda m: (len(failures_in(state, view, m)), -state.members[m].priority, m))
+    chosen = switchover_target(
+        state, view, target, lambda m: unfit(state, view, m) or (None if stalled else _lagging(view, m))
+    )
+    if isinstance(chosen, list):
+        return chosen
     return BeginSwitchover(based_on=state.version, target=chosen, why=f"requested by {by}", by=by)
 
 

@@ -48,7 +48,7 @@ def _verification(state: ClusterState) -> dict[str, str]:
     return found
 
 
-def awaited_certificates(state: ClusterState) -> list[str]:
+def missing_certificates(state: ClusterState) -> list[str]:
     """Return the members whose certificates must be known before a new cluster starts its group.
 
     MySQL reads `ssl_mode` only when a member starts, so the first member could not correct a wrong guess."""

@@ -30,14 +30,9 @@ def silent_members(state: ClusterState, view: ClusterView, groups: Mapping[str, 
     """Return the members that must still report before a failover can restart the group.
 
     The keys of `groups` are the members that have already reported."""
-
-    def is_busy(name: str) -> bool:
-        report = view.report(state, name)
-        return report is not None and report.mysql is not None and report.mysql.state in _KILLED
-
     # Once somebody has reported, do not wait for a mysqld that hangs or runs a CLONE: the failover restarts it.
     # A CLONE might never finish while the group is down.
-    return [m for m in state.sync_set if m not in groups and not (groups and is_busy(m))]
+    return [m for m in state.sync_set if m not in groups and not (groups and view.mysql_state(state, m) in _KILLED)]
 
 
 def name_of(state: ClusterState, view: ClusterView, member: GroupMember) -> str:
@@ -65,10 +60,10 @@ def unattended_seconds(state: ClusterState, view: ClusterView, name: str, group:
     primaries = [m for m in group.members if m.is_primary and m.state is GroupState.ONLINE]
     if name not in (name_of(state, view, member) for member in primaries):
         return 0.0
-    seen, report = view.members.get(name), view.report(state, name)
     if view.silent(state, name):
-        return min(view.listening_seconds, seen.age if seen else float("inf"))
-    if seen and report and report.mysql and report.mysql.state is MySQLState.UNKNOWN:
+        return view.silence_seconds(name)
+    if view.mysql_state(state, name) is MySQLState.UNKNOWN:
+        seen = view.members[name]
         return min(view.listening_seconds, seen.receiving_age, seen.heard_seconds)
     return 0.0
 

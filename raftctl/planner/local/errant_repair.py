@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from functools import reduce
 from typing import Final
 
 import msgspec
@@ -38,10 +37,6 @@ class Findings(msgspec.Struct, frozen=True, kw_only=True):
     missing: GTIDSet = GTIDSet()
     on_primary: GTIDSet = GTIDSet()
     overdue: bool = False
-
-
-def _union(sets: Iterable[GTIDSet]) -> GTIDSet:
-    return reduce(GTIDSet.__or__, sets, GTIDSet())
 
 
 def claimable(state: ClusterState, me: str, seen: MySQLObservation, gtids: GTIDSet, others: Reports) -> GTIDSet:
@@ -72,7 +67,7 @@ def claimable(state: ClusterState, me: str, seen: MySQLObservation, gtids: GTIDS
 
 def suspects(state: ClusterState, me: str, report: MemberReport, others: Reports) -> GTIDSet:
     """Return the member's transactions that may be errant. This needs no answer from the primary, which may be dead."""
-    seen, primary = report.observation, state.primary or state.previous_primary
+    seen, primary = report.observation, state.last_primary
     if seen is None or primary in (me, ""):
         return report.errant
     known = state.required_gtids | (others[primary].on_disk if primary in others else GTIDSet())
@@ -99,13 +94,13 @@ def missing(state: ClusterState, me: str, own: MemberReport, others: Reports) ->
 
 
 def _unproven(reports: Iterable[MemberReport]) -> GTIDSet:
-    return _union(report.on_disk - report.harmless for report in reports)
+    return GTIDSet.union_of(report.on_disk - report.harmless for report in reports)
 
 
 def dispensable(state: ClusterState, reports: Iterable[MemberReport]) -> GTIDSet:
     """Return the transactions that a new primary may lack: each member that has one has proven it harmless."""
     reports = list(reports)
-    return _union(report.harmless for report in reports) - _unproven(reports) - state.required_gtids
+    return GTIDSet.union_of(report.harmless for report in reports) - _unproven(reports) - state.required_gtids
 
 
 def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, reports: Reports) -> GTIDSet:
@@ -115,7 +110,7 @@ def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, repor
     others = [reports.get(name) for name in state.members if name != me]
     if not harmless or me == state.primary or all(report and report.timers is not None for report in others):
         return GTIDSet()
-    return harmless - state.required_gtids - _union(report.on_disk for report in others if report)
+    return harmless - state.required_gtids - GTIDSet.union_of(report.on_disk for report in others if report)
 
 
 def amend(

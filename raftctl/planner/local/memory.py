@@ -239,7 +239,7 @@ class Memory:
         if not known.confirmed or now - self._repaired_at < REPAIR_SECONDS or any(map(closes, plan.actions)):
             return plan
         repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
-        if repair is None or not self._backoff.is_due(repair, now, awaited=False):
+        if repair is None or not self._backoff.is_due(repair, now, is_urgent=False):
             return plan
         # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
         return msgspec.structs.replace(plan, actions=(repair, *plan.actions) if repair.own else (*plan.actions, repair))
@@ -385,7 +385,7 @@ class Memory:
         )
 
     def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
-        if seen is None or seen.group is not None or self._me != (state.primary or state.previous_primary):
+        if seen is None or seen.group is not None or self._me != state.last_primary:
             return GTIDSet()  # a MySQL group refuses SET GLOBAL gtid_purged
         return unreplicated(state, self._me, seen, known.reports) - known.findings.harmless
 
@@ -398,12 +398,12 @@ class Memory:
         mysql = self.report.mysql.state if self.report.mysql is not None else None
         group = seen.group if (seen := self.report.observation) else None
         elects = group is not None and group.is_electing  # applications follow only when a probe finds the winner
-        settled = mysql in _SETTLED and not self._is_awaited(state) and not elects
+        settled = mysql in _SETTLED and not self._delays_change(state) and not elects
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
         return RETRY_SECONDS if self.failure else min(rest, state.settings.election_timeout / 2)
 
-    def _is_awaited(self, state: ClusterState) -> bool:
+    def _delays_change(self, state: ClusterState) -> bool:
         """Whether a change of primary waits for this mysqld."""
         match state.phase:
             case Phase.STEADY | Phase.UNINITIALIZED:
@@ -428,8 +428,8 @@ class Memory:
         is_closed_primary = state.primary == self._me and not (seen and seen.writable)
         behind = self._planned[self._planned.index(action) + 1 :] if action in self._planned else ()
         is_missed = self.report.forgot and self._me in state.sync_set  # after a blackout, writes wait for this member
-        awaited = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
-        return self._backoff.is_due(action, now, awaited=awaited)
+        is_urgent = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
+        return self._backoff.is_due(action, now, is_urgent=is_urgent)
 
     def begins(self, action: Action, now: float) -> None:
         """Record that `action` starts now."""

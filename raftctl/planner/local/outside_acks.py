@@ -86,10 +86,10 @@ class OutsideAcks:
         if present:
             self._expected, self._seen_at = max(self._expected, present), now
 
-    def _blame(self, awaited: list[Reader], now: float) -> None:
-        if awaited and now - self._blamed_at >= CATCH_UP_SECONDS:
-            self._blamed, self._blamed_at = tuple(reader.session for reader in awaited), now
-        self.in_the_way = tuple(reader.session for reader in awaited if reader.session in self._blamed)
+    def _blame(self, hanging: list[Reader], now: float) -> None:
+        if hanging and now - self._blamed_at >= CATCH_UP_SECONDS:
+            self._blamed, self._blamed_at = tuple(reader.session for reader in hanging), now
+        self.in_the_way = tuple(reader.session for reader in hanging if reader.session in self._blamed)
 
 
 def _observed(reports: Mapping[str, MemberReport], member: str) -> MySQLObservation | None:

@@ -1,4 +1,4 @@
-"""Slow down what repeats without progress: a controller's actions, and the leader's lockouts of one replica."""
+"""Slow down what repeats without progress: a controller's probes and actions, and the leader's lockouts of one replica."""
 
 from __future__ import annotations
 
@@ -89,13 +89,13 @@ class ActionBackoff:
     def _find(self, action: do.Action) -> _Streak | None:
         return next((streak for streak in self._streaks if streak.action == action), None)
 
-    def is_due(self, action: do.Action, now: float, *, awaited: bool) -> bool:
-        """Whether `action` may run now. `awaited`: writes or a closing action wait for it, so every pause is short."""
+    def is_due(self, action: do.Action, now: float, *, is_urgent: bool) -> bool:
+        """Whether `action` may run now. `is_urgent`: writes or a closing action wait for it, so pauses are short."""
         streak = self._find(action)
         if streak is None or isinstance(action, do.RaiseAcks):  # until then, an outsider's acknowledgement counts
             return True
         # Memory never delays the fence of a writable server. That of a read-only one can wait.
-        is_urgent = awaited or isinstance(action, _URGENT) or (closes(action) and not isinstance(action, do.Fence))
+        is_urgent = is_urgent or isinstance(action, _URGENT) or (closes(action) and not isinstance(action, do.Fence))
         return now - streak.began >= (min(streak.pause, RETRY_SECONDS) if is_urgent else streak.pause)
 
     def begins(self, action: do.Action, now: float) -> None:

@@ -50,7 +50,7 @@ def diagnose(state: ClusterState, view: ClusterView, member: str) -> Diagnosis |
         if view.silent(state, member):
             deadline = state.settings.silence_deadline
             why = f"{member}'s controller has been silent for {deadline:g} s"
-            return Diagnosis(Cause.HOST_SILENT, why, silence_seconds(view, member))
+            return Diagnosis(Cause.HOST_SILENT, why, view.silence_seconds(member))
         return None
     if report.mysql is None:
         return None
@@ -76,12 +76,6 @@ def diagnose(state: ClusterState, view: ClusterView, member: str) -> Diagnosis |
         if lost:
             return Diagnosis(Cause.WRITES_LOST, f"{member} has lost {lost.count()} transactions")
     return None
-
-
-def silence_seconds(view: ClusterView, member: str) -> float:
-    """Return how long this leader has listened for the member in vain."""
-    seen = view.members.get(member)
-    return min(seen.age if seen else float("inf"), view.listening_seconds)
 
 
 def unattached(state: ClusterState, view: ClusterView) -> str:
@@ -139,7 +133,7 @@ def _fell_silent(state: ClusterState, view: ClusterView, member: str) -> Diagnos
     A short pause of the primary gives both signals too, and causes a needless failover. So this check fires at most
     once per `failover.cooldown`. It never fires with `durability: async`, where a failover can lose writes."""
     seen, settings = view.members[member], state.settings
-    silence, unanswered = silence_seconds(view, member), seen.report.unanswered_seconds
+    silence, unanswered = view.silence_seconds(member), seen.report.unanswered_seconds
     if silence >= settings.election_timeout:
         why = f"{member}'s controller and mysqld have been silent for {settings.election_timeout:g} s"
         found = Diagnosis(Cause.HOST_SILENT, why, silence)
@@ -183,8 +177,7 @@ def _lost_since(channel: Channel, age: float, away: float) -> bool:
 
 def _channel_from(state: ClusterState, view: ClusterView, member: str, *, source: str) -> Channel | None:
     """Return the member's channel if its mysqld answers and replicates from `source`."""
-    report = view.up(state, member)
-    observation = report.mysql.observation if report and report.mysql else None
+    observation = view.observation(state, member)
     channel = observation.channel if observation else None
     return channel if channel and channel.source == state.members[source].mysql else None
 
@@ -247,16 +240,14 @@ def is_far_behind(report: MemberReport) -> bool:
     return seen.channel.applier_error_code != 0 or (seen.channel.apply_lag_seconds or 0.0) > RESTART_SECONDS
 
 
-# Detect whether the primary has lost committed transactions. One cause is a power failure, if the disk confirms writes
-# too early. Another is a restore of older data. Some acknowledged writes may then exist only on replicas. So never
-# rebuild a replica from such a primary, and do not assume that this primary has every acknowledged write.
-
-
 def lost_writes(state: ClusterState, reports: Mapping[str, MemberReport], primary: str) -> GTIDSet:
     """Return the transactions that the primary is known to have lost.
 
     The primary lacks what it had (rule R16) or what the Raft log requires. Or a replica has transactions that this
-    primary wrote but no longer has. `reports` come from members whose mysqlds answer."""
+    primary wrote but no longer has. `reports` come from members whose mysqlds answer.
+
+    One cause is a power failure, if the disk confirms writes too early. Another is a restore of older data. Some
+    acknowledged writes may then exist only on replicas, so never rebuild a replica from such a primary."""
     seen = reports[primary].observation if primary in reports else None
     if seen is None:
         return GTIDSet()

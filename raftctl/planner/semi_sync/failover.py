@@ -4,8 +4,6 @@ When does it begin, and which member is promoted?"""
 
 from __future__ import annotations
 
-from functools import reduce
-
 import msgspec
 
 from raftctl.cluster.accepted_loss import FLAG, accepts_failover
@@ -19,7 +17,7 @@ from raftctl.planner.forced import choose_data
 from raftctl.planner.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
-from raftctl.planner.refusal import Reason, Refusal, paused_text
+from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.rehearsal import failures
 from raftctl.planner.semi_sync.diagnosis import (
     RESTART_SECONDS,
@@ -29,10 +27,8 @@ from raftctl.planner.semi_sync.diagnosis import (
     hearing,
     infeasible,
     is_far_behind,
-    silence_seconds,
 )
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
-from raftctl.planner.semi_sync.sync_set import is_to_go
 from raftctl.planner.view import ClusterView
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
@@ -47,10 +43,8 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
     diagnosis = diagnose(state, view, state.primary) or _crash_loop(state, view)
     if diagnosis is None:
         return None
-    if state.paused is not None:
-        return Refusal(Reason.PAUSED, f"{diagnosis.why}; {paused_text(state.paused)}")
-    if not state.settings.failover_automatic:
-        return Refusal(Reason.AUTOMATIC_OFF, f"{diagnosis.why}; failover.automatic is false: run `raftctl failover`")
+    if refusal := not_automatic(state, diagnosis.why, "`raftctl failover`"):
+        return refusal
     held = infeasible(state, view) or _held_back(state, view, diagnosis)
     if held and held.reason is not Reason.WOULD_LOSE_WRITES and diagnosis.cause is Cause.WRITES_LOST:
         return _with_way_out(state, view, diagnosis, held)
@@ -98,7 +92,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     replicas = [report for m in state.sync_set if m != state.primary and (report := view.up(state, m))]
     if diagnosis.cause is Cause.HOST_SILENT and all(report.errant or report.unfit for report in replicas):
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{heard}, and no replica could be promoted", state.primary)
-    silence = min(silence_seconds(view, state.primary), _replicas_heard_seconds(state, view))
+    silence = min(view.silence_seconds(state.primary), _replicas_heard_seconds(state, view))
     may_return = silence < LEASE_MARGIN * state.settings.lease_ttl and not _crash_loop(state, view)
     if diagnosis.cause is Cause.HOST_SILENT and may_return:
         why = f"{heard}; failover waits some seconds for the controller to restart"
@@ -126,7 +120,7 @@ def _could_go_on(state: ClusterState, view: ClusterView) -> list[str]:
 
 
 def _may_join(state: ClusterState, report: MemberReport) -> bool:
-    is_sound = not (report.errant or report.damage or cannot_apply(report) or is_to_go(state, report.member))
+    is_sound = not (report.errant or report.damage or cannot_apply(report) or state.is_to_go(report.member))
     return is_sound and state.required_gtids <= report.on_disk
 
 
@@ -151,7 +145,7 @@ def _is_held_behind(state: ClusterState, report: MemberReport) -> bool:
 
 
 def _executed(report: MemberReport | None) -> GTIDSet:
-    observation = report.mysql.observation if report and report.mysql else None
+    observation = report.observation if report else None
     return observation.gtid_executed if observation else GTIDSet()
 
 
@@ -165,11 +159,7 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
     Even an old report is valid: the member stays fenced until a promotion, and its data stays on disk."""
     assert state.phase is Phase.FAILOVER
     view = accepting_loss(view) if accepts_failover(state) else view
-    fenced = {
-        m: view.members[m].report
-        for m in state.sync_set
-        if m in view.members and view.members[m].report.fenced_epoch == state.epoch
-    }
+    fenced = view.fenced(state, state.sync_set)
     refusals = _unfenced(state, view, fenced)
     for proof, pool in _proofs(state, view, fenced):
         loss = would_lose(state, view, pool.values())
@@ -219,7 +209,7 @@ def eligibility(state: ClusterState, view: ClusterView, pool: dict[str, MemberRe
 
     The new primary must have every transaction that any member of `pool` has, except errant ones (rule R4).
     Harmless ones do not count either, unless a member has them without such a proof."""
-    required = reduce(GTIDSet.__or__, (r.holds - r.errant - r.harmless for r in pool.values()), GTIDSet())
+    required = GTIDSet.union_of(r.holds - r.errant - r.harmless for r in pool.values())
     return {m: _ineligible(state, view, m, report, required) for m, report in pool.items()}
 
 
@@ -350,7 +340,7 @@ def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, int
     avoid the failed primary. Then the highest priority decides, and finally the name."""
     return (
         member != state.target,
-        member in (state.leaving, *state.retiring, *state.rebuilds, *state.drains),
+        state.is_to_go(member) or member in state.drains,
         member == state.previous_primary,
         -state.members[member].priority,
         member,

@@ -29,7 +29,7 @@ def continues_by_itself(state: ClusterState, reports: Mapping[str, MemberReport]
     """Whether the members recover without an operator once Raft has a majority.
 
     True if the primary answers and has its data, or if the leader's failover rules would promote a member."""
-    primary = state.primary or state.previous_primary
+    primary = state.last_primary
     if state.phase is not Phase.FAILOVER:
         lost = lost_writes(state, reports, primary)
         if primary in reports and not lost:

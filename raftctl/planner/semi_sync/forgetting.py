@@ -34,7 +34,7 @@ def has_forgotten(state: ClusterState, report: MemberReport) -> bool:
     """Whether a failover must not rely on this member.
 
     A primary has synced its relay log before its promotion. With `durability: async`, nothing was acknowledged."""
-    is_primary = report.member == (state.primary or state.previous_primary)
+    is_primary = report.member == state.last_primary
     return not state.is_async and (bool(report.lost) if is_primary else report.forgot)
 
 

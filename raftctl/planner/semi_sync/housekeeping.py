@@ -1,4 +1,4 @@
-"""Actions that a primary and a replica both need: settings, accounts, and a blocked applier."""
+"""Steps that the plans of several roles share: settings, accounts, a blocked applier, and comparing GTIDs."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.local.actions import (
     Action,
+    AskPrimary,
     CheckAccounts,
     FreeApplier,
     KeepAccounts,
     KeepSettings,
 )
-from raftctl.planner.plans import LocalContext
+from raftctl.planner.plans import LocalContext, LocalPlan
 
 
 def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[Action, ...]:
@@ -37,16 +38,16 @@ def keep_next_start(seen: MySQLObservation) -> tuple[Action, ...]:
 def keep_accounts(state: ClusterState, context: LocalContext) -> tuple[Action, ...]:
     if context.proofs.accounts == state.accounts:
         return ()
-    return (KeepAccounts(state.accounts, _with_accounts(state), state.locked),)
+    return (KeepAccounts(state.accounts, with_accounts(state), state.locked),)
 
 
 def check_accounts(state: ClusterState, context: LocalContext) -> tuple[Action, ...]:
     if not context.accounts_due or context.proofs.accounts != state.accounts:
         return ()
-    return (CheckAccounts(_with_accounts(state)),)
+    return (CheckAccounts(with_accounts(state)),)
 
 
-def _with_accounts(state: ClusterState) -> tuple[tuple[str, str], ...]:
+def with_accounts(state: ClusterState) -> tuple[tuple[str, str], ...]:
     return tuple((m.name, m.uid) for m in state.members.values() if m.mysql)
 
 
@@ -55,3 +56,7 @@ def free_applier(context: LocalContext) -> tuple[Action, ...]:
 
     One client loses its lock or its long query. That is better than letting all writes wait for the applier."""
     return (FreeApplier(),) if context.held_up else ()
+
+
+def compare_with(primary: str) -> LocalPlan:
+    return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")

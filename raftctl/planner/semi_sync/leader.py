@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.commands import AnyCommand, BeginFailover, Cause, CompletePromotion, GrowSyncSet
+from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
@@ -21,7 +21,7 @@ from raftctl.planner.semi_sync.diagnosis import cannot_apply, hearing, infeasibl
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
-from raftctl.planner.semi_sync.sync_set import able_without, admit, is_to_go, maintain
+from raftctl.planner.semi_sync.sync_set import able_without, admit, maintain
 from raftctl.planner.view import ClusterView
 
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
@@ -39,7 +39,7 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
         case Phase.FAILOVER:
             return _choose(state, view)
         case Phase.SWITCHOVER:
-            return _verdict(advance_switchover(state, view))
+            return Verdict.of(advance_switchover(state, view))
         case Phase.PREPARING | Phase.PROMOTING | Phase.STEADY:
             return plan_primary(state, view)
 
@@ -49,7 +49,7 @@ def _choose(state: ClusterState, view: ClusterView) -> Verdict:
     if isinstance(chosen, list) and Reason.APPLIER_STOPPED not in {refusal.reason for refusal in chosen}:
         deadlock = explain_deadlock(state, view)  # no deadlock if a member has everything and must only skip an error
         chosen += [deadlock] if deadlock else []
-    return _verdict(chosen)
+    return Verdict.of(chosen)
 
 
 def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
@@ -63,7 +63,7 @@ def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     if failover is not None:
         return Verdict(failover)
     if state.phase is Phase.PREPARING:
-        return _verdict(prepare_switchover(state, view))
+        return Verdict.of(prepare_switchover(state, view))
     if state.phase is Phase.PROMOTING and _is_writable(state, view):
         return Verdict(CompletePromotion(based_on=state.version))
     if other := reconsider_target(state, view):
@@ -72,17 +72,13 @@ def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     if kept.command is not None:
         return kept
     command = maintain(state, view)
-    stays = [] if command else held_in_sync_set(state, view)
+    stays = [] if command else _held_in_sync_set(state, view)
     return msgspec.structs.replace(kept, command=command, refusals=(*kept.refusals, *stays))
 
 
 def _is_writable(state: ClusterState, view: ClusterView) -> bool:
     report = view.report(state, state.primary)
     return bool(report and report.epoch == state.epoch and report.mysql and report.mysql.state is MySQLState.PRIMARY)
-
-
-def _verdict(result: AnyCommand | list[Refusal]) -> Verdict:
-    return Verdict(refusals=tuple(result)) if isinstance(result, list) else Verdict(result)
 
 
 # Rule R18 for a new primary: if it cannot get ready for writes, it gives way to a member that loses nothing. That is a
@@ -148,7 +144,7 @@ def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:
 def _may_join(state: ClusterState, view: ClusterView, member: str, primary: MySQLObservation) -> bool:
     """Only the old primary may have more than the new one: writes that nobody has acknowledged."""
     report = view.members[member].report
-    if report.mysql is None or report.mysql.incomplete or report.damage or report.lost or is_to_go(state, member):
+    if report.mysql is None or report.mysql.incomplete or report.damage or report.lost or state.is_to_go(member):
         return False
     more = report.on_disk - primary.holds - state.required_gtids - report.harmless
     has_diverged = not primary.gtid_executed - view.members[state.primary].report.harmless <= report.on_disk
@@ -183,11 +179,11 @@ def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refu
     return None
 
 
-def held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
+def _held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
     """Return a refusal for each replica that should leave the sync set but must stay for now.
 
     Without such a replica, too few others could acknowledge writes."""
-    going = (m for m in state.sync_set if is_to_go(state, m) and m not in (state.primary, *state.locked))
+    going = (m for m in state.sync_set if state.is_to_go(m) and m not in (state.primary, *state.locked))
     return [
         _would_lose_durability(state, m, state.required_acks)
         for m in going

@@ -1,4 +1,4 @@
-"""Decide what a controller does with its own mysqld (semi-sync).
+"""Decide what a controller does with its own mysqld, and when that may start (semi-sync).
 
 Actions that restrict mysqld run immediately: for example, stop receiving, become read-only, or fence.
 Actions that allow more wait for `context.confirmed`: become writable, start receiving, acknowledge writes.
@@ -47,8 +47,7 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
         return state.epoch if seen.is_quiet else 0
     if state.phase is not Phase.FAILOVER:
         return 0
-    receiving = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
-    return 0 if receiving or seen.accepts_writes else state.epoch
+    return 0 if seen.receiver_runs or seen.accepts_writes else state.epoch
 
 
 def describe(state: ClusterState, me: str, seen: MySQLObservation) -> MySQLState:
@@ -65,14 +64,12 @@ def describe(state: ClusterState, me: str, seen: MySQLObservation) -> MySQLState
     return MySQLState.REPLICA if channel.applier_running or is_held else MySQLState.JOINING
 
 
-# Decide whether mysqld may start now (rule R9 in ARCHITECTURE.md). Crash recovery commits everything in the binary log,
-# even transactions that the current primary lacks. Only a CLONE could then remove them. So before the start, a member
-# removes such transactions from its binary log. Exception: a replica in the sync set starts at once. It is never ahead
-# of the primary, and a failover may need to know its GTIDs.
-
-
 def decide_start(state: ClusterState, me: str, *, waited: float) -> Start | Wait | Compare:
-    """Decide whether mysqld of `me` may start.
+    """Decide whether mysqld of `me` may start (rule R9).
+
+    Crash recovery commits everything in the binary log, even transactions that the current primary lacks. Only a CLONE
+    could then remove them. So before the start, a member removes them from its binary log. Exception: a replica in the
+    sync set starts at once. It is never ahead of the primary, and a failover may need to know its GTIDs.
 
     `state` must be current: a majority confirmed it after mysqld ended. `waited`: seconds since that confirmation."""
     if state.phase is Phase.UNINITIALIZED:

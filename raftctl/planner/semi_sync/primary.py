@@ -202,7 +202,7 @@ def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: L
 
 
 def terms_for(state: ClusterState, me: str, server_uuids: Mapping[str, str]) -> Terms | None:
-    """Return the terms for the member `me`, None if it must be fenced when its lease ends.
+    """Return the terms of the failsafe (rule R14) for `me`, None if it must be fenced when its lease ends.
 
     The terms may be used long after `state`. Each quorum excludes one way to another primary:
     - k replicas of the sync set: a failover needs all but k - 1 of them to stop (rule R3).

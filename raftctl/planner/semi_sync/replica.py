@@ -10,7 +10,6 @@ from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local.actions import (
     Action,
-    AskPrimary,
     ClearDelay,
     DisableOfflineMode,
     DiscardRelayLog,
@@ -37,6 +36,7 @@ from raftctl.planner.semi_sync.forgetting import (
 )
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,
+    compare_with,
     free_applier,
     keep_accounts,
     keep_next_start,
@@ -62,8 +62,7 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if state.phase is Phase.SWITCHOVER:
         return LocalPlan(secure_for_change(state, me, seen, context), note=f"waits for {state.target} to take over")
     actions: tuple[Action, ...] = ()
-    receiving = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
-    if receiving or context.proofs.stopped_epoch != state.epoch:
+    if seen.receiver_runs or context.proofs.stopped_epoch != state.epoch:
         actions += (StopReceiver(),)
     if _can_apply(seen.channel, context) and not _may_stay_behind(state, me, seen.channel):
         actions += (StartApplier(),)
@@ -102,17 +101,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if seen.writable or seen.semi_sync.wait_sessions:
         return LocalPlan((Fence(f"{state.primary} is the primary"),), note="is being fenced")
     if not seen.is_read_only:
-        # A long statement of the applier also blocks SET super_read_only. Do not fence then: that would kill mysqld,
-        # and the statement would start again after the restart.
-        is_applying = not (seen.gtid_received | seen.gtid_owned) <= seen.gtid_executed
-        may_wait = context.was_super_read_only or not context.held_up or is_applying
-        if seen.read_only and not seen.semi_sync.source_enabled and may_wait:
-            # read_only still keeps applications from writing. Account changes turn super_read_only off for a moment,
-            # and a fence would disconnect all clients.
-            on = KeepSettings(("super_read_only = 0",), changed=("super_read_only",))
-            actions = () if context.was_super_read_only else (*free_applier(context), on)
-            return LocalPlan(actions, note="becomes read-only")
-        return LocalPlan((Fence(f"{state.primary} is the primary"),), note="becomes read-only")
+        return _become_read_only(state, seen, context)
     if seen.semi_sync.source_enabled:
         return LocalPlan((SourceOff(),), note="stops waiting for acknowledgements")
     if kept := keep_settings(seen):
@@ -121,8 +110,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(note="waits for the controllers' quorum")
     acknowledging = me in state.sync_set and state.source_acks > 0 and not context.unfit
     if context.has_twin:  # its source would end the other member's connection, or it would skip transactions
-        receives = seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF
-        return LocalPlan((StopReceiver(),) if receives else (), note="does not replicate: it is unfit")
+        return LocalPlan((StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
     is_sound = not (context.incomplete or (context.lost and has_lost_its_data(state, me, seen)))
     if context.forgot and is_sound and (replacing := replace_relay_log(state, me, seen, context)):
         return replacing
@@ -138,6 +126,20 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     # The removal of the mark comes last, because a relay log that cannot be synced must not block its own repair.
     first, last = ((), syncing) if SyncRelayLog(each_event=True) in syncing else (syncing, ())
     return msgspec.structs.replace(plan, actions=first + catch_up(state, seen, context) + plan.actions + last)
+
+
+def _become_read_only(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    # A long statement of the applier also blocks SET super_read_only. Do not fence then: that would kill mysqld,
+    # and the statement would start again after the restart.
+    is_applying = not (seen.gtid_received | seen.gtid_owned) <= seen.gtid_executed
+    may_wait = context.was_super_read_only or not context.held_up or is_applying
+    if seen.read_only and not seen.semi_sync.source_enabled and may_wait:
+        # read_only still keeps applications from writing. Account changes turn super_read_only off for a moment,
+        # and a fence would disconnect all clients.
+        on = KeepSettings(("super_read_only = 0",), changed=("super_read_only",))
+        actions = () if context.was_super_read_only else (*free_applier(context), on)
+        return LocalPlan(actions, note="becomes read-only")
+    return LocalPlan((Fence(f"{state.primary} is the primary"),), note="becomes read-only")
 
 
 def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -265,7 +267,7 @@ def _must_leave(why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa:
 
 
 def _stop_and_rebuild(state: ClusterState, me: str, seen: MySQLObservation, why: str) -> LocalPlan:
-    if seen.channel is not None and seen.channel.receiver is not ReceiverState.OFF:
+    if seen.receiver_runs:
         return LocalPlan((StopReceiver(),), note="stops receiving transactions before the rebuild")
     return _rebuild(state, me, why)
 
@@ -300,7 +302,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         return LocalPlan((ForgetSource(),), note=f"compares its transactions with {primary} again")
     if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
         # This member may have received transactions that the primary did not have when it answered: ask again.
-        return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+        return compare_with(primary)
     # A primary that is still being promoted may not have applied everything yet. The required GTIDs include all that it
     # must have.
     only_here = seen.gtid_executed - (context.proofs.primary_executed | known)
@@ -328,11 +330,11 @@ def _repoint_delayed(state: ClusterState, me: str, seen: MySQLObservation, conte
         return None
     known = state.required_gtids | context.errant
     if not seen.holds <= known and (held is None or context.proofs.receiver_epoch == state.epoch):
-        return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+        return compare_with(primary)
     if not seen.holds <= known | (held or GTIDSet()) or channel.applier_error_code:
         return None if me in state.sync_set else LocalPlan((DiscardRelayLog(),), note="discards its relay log")
     if held is None and me not in state.sync_set:
-        return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+        return compare_with(primary)
     if me in state.locked:
         return LocalPlan(note=f"waits to be admitted by {primary}")
     source = state.source_of(me)
@@ -355,7 +357,11 @@ def _rebuild(state: ClusterState, me: str, why: str, *, errant: GTIDSet = GTIDSe
         return _must_leave(why, errant=errant)
     if me in state.locked:
         return LocalPlan(note=f"needs a rebuild, and waits for access to {state.primary}: {why}", errant=errant)
-    return LocalPlan((Rebuild(state.primary, why),), note=f"is rebuilt: {why}", errant=errant)
+    return rebuild_from(state.primary, why, errant=errant)
+
+
+def rebuild_from(donor: str, why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa: B008 (frozen)
+    return LocalPlan((Rebuild(donor, why),), note=f"is rebuilt: {why}", errant=errant)
 
 
 def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:

@@ -19,7 +19,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local.errant_repair import dispensable
-from raftctl.planner.refusal import Reason, Refusal, drained, not_now, unknown_target
+from raftctl.planner.member_changes import switchover_target
+from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.rehearsal import can_serve, failures_in
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.forgetting import why_forgotten
@@ -45,13 +46,9 @@ def request_switchover(
         return [refusal]
     if refusal := _feeds_from_outside(state, view):
         return [refusal]
-    going = (state.primary, state.leaving, *state.retiring, *state.rebuilds)
-    candidates = [target] if target else [m for m in state.data_members if m not in going]
-    refusals = {m: drained(state, m) or unfit(state, view, m) or _nobody_follows(state, view, m) for m in candidates}
-    fit = [m for m in candidates if refusals[m] is None]
-    if not fit:
-        return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    chosen = min(fit, key=lambda m: (len(failures_in(state, view, m)), -state.members[m].priority, m))
+    chosen = switchover_target(state, view, target, lambda m: unfit(state, view, m) or _nobody_follows(state, view, m))
+    if isinstance(chosen, list):
+        return chosen
     early = _early(state, view, chosen)
     return BeginSwitchover(based_on=state.version, target=chosen, early=early, why=f"requested by {by}", by=by)
 
@@ -65,8 +62,7 @@ def _nobody_follows(state: ClusterState, view: ClusterView, member: str) -> Refu
 
 def _feeds_from_outside(state: ClusterState, view: ClusterView) -> Refusal | None:
     """Refuse while a named channel runs on the primary: read-only does not stop it, so it would go on writing."""
-    report = view.up(state, state.primary)
-    seen = report.observation if report else None
+    seen = view.observation(state, state.primary)
     running = [repr(channel.name) for channel in seen.by_hand.channels if channel.runs] if seen else []
     if not running:
         return None
@@ -148,8 +144,7 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
 
 
 def _not_following(report: MemberReport) -> Refusal | None:
-    observation = report.mysql.observation if report.mysql else None
-    channel = observation.channel if observation else None
+    channel = report.observation.channel if report.observation else None
     member = report.member
     if channel is None or channel.receiver is not ReceiverState.ON:
         return Refusal(Reason.NOT_REPLICATING, f"{member} is not connected to the primary", member)
@@ -188,7 +183,7 @@ def _receives_from_target(state: ClusterState, view: ClusterView, member: str) -
 
     A running receiver is not enough: semi-sync starts only several round trips after the login."""
     report = view.up(state, member)
-    seen = report.mysql.observation if report and report.mysql else None
+    seen = report.observation if report else None
     acknowledges = bool(seen and seen.semi_sync.replica_status) or state.source_acks == 0
     return acknowledges and receives(msgspec.structs.replace(state, primary=state.target), report)
 

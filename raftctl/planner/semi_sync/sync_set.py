@@ -14,7 +14,7 @@ from __future__ import annotations
 from raftctl.cluster.commands import Admit, ChangeAcks, GrowSyncSet, Lockout, ShrinkSyncSet
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import ClusterView, receives
 
@@ -37,7 +37,7 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
             rests = member in view.resting and len(able_without(state, view, member)) >= max(1, state.required_acks)
             change = _shrink(state, view, member) or (None if rests else admit(state, view, member))
         elif member in state.sync_set:
-            leaves = _let_go if is_to_go(state, member) else _lockout
+            leaves = _let_go if state.is_to_go(member) else _lockout
             change = _shut_out(state, view, member) or leaves(state, view, member)
         else:
             change = _grow(state, view, member)
@@ -55,7 +55,7 @@ def _is_due_early(state: ClusterState, change: Change) -> bool:
 
 
 def _observation(report: MemberReport | None) -> MySQLObservation | None:
-    return report.mysql.observation if report and report.mysql else None
+    return report.observation if report else None
 
 
 def _on_disk(report: MemberReport | None) -> MySQLObservation | None:
@@ -64,11 +64,6 @@ def _on_disk(report: MemberReport | None) -> MySQLObservation | None:
     Returns None if a CLONE is replacing the data or has left them incomplete."""
     gone = report and report.mysql and (report.mysql.incomplete or report.mysql.state is MySQLState.REBUILDING)
     return None if gone else _observation(report)
-
-
-def is_to_go(state: ClusterState, member: str) -> bool:
-    """Whether raftctl wants to remove the member, rebuild it, or give it the role `async`."""
-    return member == state.leaving or member in state.rebuilds or member in state.retiring
 
 
 def able_without(state: ClusterState, view: ClusterView, member: str) -> list[str]:
@@ -301,7 +296,7 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
     observation = _observation(report)
     if report is None or observation is None or report.version != state.version:
         return None
-    stays_out = is_to_go(state, member) and (member in state.sync_set or member == state.leaving)
+    stays_out = state.is_to_go(member) and (member in state.sync_set or member == state.leaving)
     if stays_out and not _is_needed_after_all(state, view, member):
         return None
     if (report.errant or report.needs_rebuild or report.unfit) and member in state.sync_set:
@@ -313,7 +308,7 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
         return None  # it could not acknowledge. Once it reaches the primary, the error changes to 'account is locked'
     if not observation.super_read_only or observation.semi_sync.source_enabled:
         return None
-    if member not in state.sync_set and (observation.semi_sync.replica_enabled or _tries_to_receive(observation)):
+    if member not in state.sync_set and (observation.semi_sync.replica_enabled or observation.receiver_runs):
         return None  # it could acknowledge from outside the sync set, or receive before it has compared its GTIDs
     return Admit(based_on=state.version, member=member)
 
@@ -331,15 +326,11 @@ def _is_needed_after_all(state: ClusterState, view: ClusterView, member: str) ->
     return lost and view.waited_seconds >= GRACE_SECONDS
 
 
-def _tries_to_receive(observation: MySQLObservation) -> bool:
-    return observation.channel is not None and observation.channel.receiver is not ReceiverState.OFF
-
-
 def _may_help_out(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
     """Whether a replica with errant transactions may acknowledge again, because writes wait. It is never promoted.
 
     Not if they have the primary's UUID: the replica would skip the writes that get these numbers."""
-    source = _observation(view.up(state, state.primary))
+    source = view.observation(state, state.primary)
     if source is None or report.errant.restrict(source.server_uuid):
         return False
     return state.is_short_of_replicas() and view.waited_seconds >= GRACE_SECONDS
@@ -352,7 +343,7 @@ def _grow(state: ClusterState, view: ClusterView, member: str) -> GrowSyncSet | 
         return None
     if report.errant and not _may_help_out(state, view, report):
         return None
-    if is_to_go(state, member) and (member in state.rebuilds or not _is_needed_after_all(state, view, member)):
+    if state.is_to_go(member) and (member in state.rebuilds or not _is_needed_after_all(state, view, member)):
         return None
     if report.version != state.version or report.mysql.state is not MySQLState.REPLICA or report.damage:
         return None

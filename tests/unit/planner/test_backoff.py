@@ -169,7 +169,7 @@ def test_raising_the_acknowledgements_never_pauses_but_its_failure_is_reported()
     for now in range(20):
         backoff.begins(action, now)
         backoff.ends(action, "refused")
-        assert backoff.is_due(action, now, awaited=False)
+        assert backoff.is_due(action, now, is_urgent=False)
     assert "refused" in backoff.trouble("")
 
 

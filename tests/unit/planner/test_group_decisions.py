@@ -10,7 +10,7 @@ from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Engine, Pause, Phase, ServerCertificate, Settings
 from raftctl.planner.group import decide, decide_local, describe, promised_epoch
-from raftctl.planner.group.settings import awaited_certificates, online_settings
+from raftctl.planner.group.settings import missing_certificates, online_settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Fence
 from raftctl.planner.local.proofs import Proofs
@@ -325,7 +325,7 @@ def test_members_verify_each_other_while_that_is_possible(
 
 def test_only_a_new_cluster_waits_for_certificates() -> None:
     def awaited(**changes: object) -> list[str]:
-        return awaited_certificates(a_state(engine=Engine.GROUP, certificates={"db1": GOOD}, **changes))
+        return missing_certificates(a_state(engine=Engine.GROUP, certificates={"db1": GOOD}, **changes))
 
     assert awaited(epoch=1, phase=Phase.PROMOTING) == ["db2", "db3"]
     assert awaited(epoch=1, phase=Phase.STEADY) == awaited(epoch=2, phase=Phase.PROMOTING) == []

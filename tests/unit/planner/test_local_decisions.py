@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import ByHand, MySQLObservation
+from raftctl.cluster.observation import MySQLObservation, ReplicationOptions
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
@@ -74,13 +74,16 @@ CASES = {
     ),
     # Replication that somebody has delayed.
     "a data member loses its delay": Case(
-        STEADY, "db3", a_replica(by_hand=ByHand(delay_seconds=60)), (do.ClearDelay(60),)
+        STEADY, "db3", a_replica(by_hand=ReplicationOptions(delay_seconds=60)), (do.ClearDelay(60),)
     ),
     "a delayed replica outside the sync set discards what the primary lacks": Case(
         ADMITTED,
         "db3",
         a_replica(
-            received="A:1-101", channel=a_channel(receiver="OFF"), semi_sync=SILENT, by_hand=ByHand(delay_seconds=60)
+            received="A:1-101",
+            channel=a_channel(receiver="OFF"),
+            semi_sync=SILENT,
+            by_hand=ReplicationOptions(delay_seconds=60),
         ),
         (do.DiscardRelayLog(),),
         a_context(asked_epoch=1, primary_executed=gtids("A:1-100")),

@@ -8,7 +8,7 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import Fitness
-from raftctl.cluster.observation import ByHand, OtherChannel
+from raftctl.cluster.observation import OtherChannel, ReplicationOptions
 from raftctl.cluster.state import ClusterState, MemberRole, Pause
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason
@@ -43,7 +43,7 @@ from tests.support.planner_builders import (
 )
 
 UNFIT = Fitness(unfit="a filter")
-DELAY = ByHand(delay_seconds=3600)
+DELAY = ReplicationOptions(delay_seconds=3600)
 WITH_ASYNC = a_state(members=[a_member("db1"), a_member("db2"), a_member("db3", role=MemberRole.ASYNC)])
 
 
@@ -102,7 +102,7 @@ def test_a_member_with_emptied_tables_is_the_last_resort() -> None:
 
 def test_a_switchover_refuses_it_and_a_running_channel() -> None:
     assert reasons(ask(view=with_unfit(STEADY, "db2"))) == [Reason.NO_TARGET]
-    fed = a_source(by_hand=ByHand(channels=(OtherChannel("old", "old:3306", runs=True),)))
+    fed = a_source(by_hand=ReplicationOptions(channels=(OtherChannel("old", "old:3306", runs=True),)))
     assert reasons(ask(view=a_view(STEADY, reports=[a_report("db1", state=STEADY, seen=fed)]))) == [
         Reason.NOT_SUPPORTED
     ]
