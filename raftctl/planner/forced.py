@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Collection, Iterable, Mapping
-from functools import reduce
-from typing import Protocol
+from typing import Final, Protocol
 
 import msgspec
 
@@ -59,8 +58,7 @@ class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def damage(self) -> str:
         """InnoDB's message about damaged data, "" if there is none."""
-        told = self.facts.report.mysql if self.facts else None
-        return told.damage if told else ""
+        return self.facts.report.damage if self.facts else ""
 
     @property
     def unfit(self) -> str:
@@ -125,6 +123,39 @@ class ForceRules(Protocol):
         """Whether `replicas` together surely have every write that the last primary acknowledged."""
 
 
+class _Survey:
+    """What the probes say about the cluster, and whom `force-members` would promote: `chosen`, "" if nobody."""
+
+    def __init__(
+        self,
+        rules: ForceRules,
+        members: Mapping[str, Member],
+        probes: Mapping[str, SurvivorProbe],
+        survivors: Collection[str],
+        target: str,
+        may_fence: bool,
+    ) -> None:
+        self.rules, self.probes, self.target, self.may_fence = rules, probes, target, may_fence
+        self.survivors = tuple(sorted(survivors))
+        self.answers = {m: facts for m in self.survivors if (facts := probes[m].facts)}
+        self.voters = _voters(probes, survivors)
+        states = (facts.state for facts in self.answers.values())
+        self.state = max(states, key=lambda state: (state.incarnation, state.version), default=ClusterState())
+        self.members = {**members, **self.state.members}
+        self.excluded = tuple(sorted(set(self.members) - set(survivors)))
+        self.fence = tuple(m for m in self.excluded if m in probes and probes[m].answers)
+        self.serving = [m for m, found in probes.items() if _accepts_writes(self.state, m, found.mysql)]
+
+        # Each of these is a part of the one before it.
+        self.eligible = [m for m in self.survivors if _may_become_primary(self.members, m, target)]
+        self.running = {m: seen for m in self.eligible if (seen := probes[m].mysql)}
+        self.held = {m: seen.holds for m, seen in self.running.items() if not probes[m].is_half_copied}
+        self.sound = {m: gtids for m, gtids in self.held.items() if not (probes[m].damage or probes[m].unfit)}
+
+        self.still_serving = [m for m in self.serving if m in self.held]
+        self.chosen = target or next(iter(self.still_serving), "") or _choose(self.state, self.members, self.sound)
+
+
 def judge_force(
     rules: ForceRules,
     members: Mapping[str, Member],
@@ -137,63 +168,8 @@ def judge_force(
     """Return a plan that shrinks the cluster to `survivors`, or the reasons to refuse.
 
     `members` come from the inventory, and each has an entry in `probes`. `target` is the requested primary."""
-    answers = [facts for name in sorted(survivors) if (facts := probes[name].facts)]
-    states = [facts.state for facts in answers]
-    newest = max(states, key=lambda state: (state.incarnation, state.version), default=ClusterState())
-    members = {**members, **newest.members}
-    excluded = tuple(sorted(set(members) - set(survivors)))
-    refusals = [
-        *_unfit_survivors(probes, members, survivors, target),
-        *([_uninitialized(answers)] if answers and newest.phase is Phase.UNINITIALIZED else []),
-        *_strangers(newest, survivors),
-        *_excluded_that_answer(rules, members, probes, survivors, excluded, may_fence=may_fence),
-    ]
-    eligible = [m for m in sorted(survivors) if _may_become_primary(members, m, target)]
-    data = {m: found for m in eligible if (found := probes[m]).mysql}
-    held = {m: found.mysql.holds for m, found in data.items() if found.mysql and not found.is_half_copied}
-    damaged = {m: found.damage for m, found in data.items() if found.damage}
-    sound = {m: gtids for m, gtids in held.items() if m not in damaged and not data[m].unfit}
-    serving = [m for m, found in probes.items() if _accepts_writes(newest, m, found.mysql)]
-    reports = {m: report for m in held if (report := _current_report(data[m]))}
-    works = serving or rules.continues_by_itself(newest, reports)
-    gives_up_primary = not set(serving) <= set(survivors)
-    fence = tuple(m for m in excluded if m in probes and probes[m].answers)
-    if works and (gives_up_primary or not _has_rival(newest, probes, excluded)):
-        answering = [m for m in survivors if probes[m].facts]
-        is_done = bool(serving) and not fence and len({state.branch for state in states}) == 1
-        refusals = [*_not_needed(members, _voters(probes, survivors), answering, is_done=is_done), *refusals]
-    if target and target not in data:
-        refusals.append(ForceRefusal(ForceReason.NO_TARGET, f"{target} is not a surviving member with data", target))
-    elif data and not (target in held if target else sound):
-        refusals += _unsound(data, [target] if target else list(data))
-    serving = [m for m in serving if m in held]
-    if target and serving and target not in serving:
-        text = f"{serving[0]} accepts writes: continue with it, and run `raftctl switchover --to {target}` afterwards"
-        refusals.append(ForceRefusal(ForceReason.NO_TARGET, text, target))
-    chosen = target or (serving[0] if serving else _choose(newest, members, sound) if sound else "")
-    unfit = {m: found.unfit for m, found in data.items() if found.unfit and m in held}
-    if chosen and not target:
-        refusals += _unsound(data, [m for m in unfit if not held[m] <= held[chosen]], instead=chosen)
-        refusals += _better_but_damaged(chosen, held, damaged)
-    if refusals:
-        return refusals
-    known = _known(newest, probes, survivors)
-    losses = _losses(rules, newest, chosen, held, known, forgetful=[m for m in held if data[m].forgot])
-    # An excluded member may have a higher incarnation, if somebody ran `force-members` with other survivors.
-    latest = max(found.facts.state.incarnation for found in probes.values() if found.facts)
-    return ForcePlan(
-        cluster=newest.cluster,
-        incarnation=latest + 1,
-        epoch=newest.epoch + 1,
-        survivors=tuple(sorted(survivors)),
-        replicas=tuple(m for m in sorted(survivors) if members[m].role is MemberRole.DATA and m != chosen),
-        excluded=excluded,
-        fence=fence,
-        target=chosen,
-        certificate=held[chosen],
-        lost=known - held[chosen],
-        losses=(*losses, *_damages(chosen, damaged), *_unfitness(chosen, unfit)),
-    )
+    survey = _Survey(rules, members, probes, survivors, target, may_fence)
+    return [refusal for check in _CHECKS for refusal in check(survey)] or _plan(survey)
 
 
 def judge_again(
@@ -206,14 +182,6 @@ def judge_again(
     return list(_excluded_that_answer(rules, members, probes, plan.survivors, silent, may_fence=False))
 
 
-def _current_report(found: SurvivorProbe) -> MemberReport | None:
-    """Return the controller's report, updated with what mysqld itself told the probe."""
-    if found.facts is None or found.facts.report.mysql is None:
-        return None
-    mysql = msgspec.structs.replace(found.facts.report.mysql, state=MySQLState.FENCED, observation=found.mysql)
-    return msgspec.structs.replace(found.facts.report, mysql=mysql)
-
-
 def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | None) -> bool:
     """Whether `name` is a primary that still accepts writes.
 
@@ -224,14 +192,6 @@ def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | Non
     return seen.group.is_primary and seen.group.has_majority
 
 
-def _has_rival(state: ClusterState, probes: Mapping[str, SurvivorProbe], excluded: Iterable[str]) -> bool:
-    """Whether an `excluded` member belongs to a second cluster, made by `force-members`.
-
-    Both clusters may accept writes. The operator must be allowed to end this, even if this cluster has a majority."""
-    others = [found.facts.state for m in excluded if (found := probes.get(m)) and found.facts]
-    return any(other.incarnation >= state.incarnation and other.branch != state.branch for other in others)
-
-
 def _may_become_primary(members: Mapping[str, Member], name: str, target: str) -> bool:
     """Whether this member can become the primary.
 
@@ -240,83 +200,16 @@ def _may_become_primary(members: Mapping[str, Member], name: str, target: str) -
     return role is MemberRole.DATA or (name == target and role is MemberRole.ASYNC)
 
 
-def _uninitialized(answers: Iterable[MemberFacts]) -> ForceRefusal:
-    """Explain that `force-members` cannot run because no surviving member has a cluster state."""
-    text = "the survivors belong to no cluster: run `raftctl bootstrap` to create one"
-    # A controller that knows no voters waits for a copy of the Raft log, not for bootstrap.
-    if waiting := [facts.node for facts in answers if not facts.raft.voters]:
-        text = (
-            f"the Raft log has not reached {', '.join(waiting)} yet. Start the other hosts that you named in the last "
-            "`force-members` command: one of them has the log. If that host is permanently lost, see "
-            "the paragraph 'A host fails while the command runs' in docs/majority-lost.md"
-        )
-    return ForceRefusal(ForceReason.NOT_INITIALIZED, text)
+def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[str, GTIDSet]) -> str:
+    """Choose the new primary. `held` maps each candidate to its GTID set.
 
-
-def _unfit_survivors(
-    probes: Mapping[str, SurvivorProbe], members: Mapping[str, Member], survivors: Collection[str], target: str
-) -> Iterable[ForceRefusal]:
-    eligible = [name for name in sorted(survivors) if _may_become_primary(members, name, target)]
-    for name in sorted(survivors):
-        found = probes[name]
-        if found.facts is None:
-            yield ForceRefusal(
-                ForceReason.SURVIVOR_SILENT, f"the controller of {name} does not answer: {found.facts_error}", name
-            )
-        if found.host_error:
-            yield ForceRefusal(
-                ForceReason.SURVIVOR_SILENT, f"the host of {name} does not answer: {found.host_error}", name
-            )
-        if name in eligible and found.mysql is None:
-            yield ForceRefusal(
-                ForceReason.SURVIVOR_SILENT, f"mysqld of {name} does not answer: {found.mysql_error}", name
-            )
-    if not eligible:
-        text = "none of the survivors is a data member"
-        if replicas := [name for name in sorted(survivors) if members[name].role is MemberRole.ASYNC]:
-            text += f"; {' or '.join(f'`--to {name}`' for name in replicas)} promotes an async member"
-        yield ForceRefusal(ForceReason.NO_TARGET, text)
-
-
-def _unsound(data: Mapping[str, SurvivorProbe], names: Iterable[str], instead: str = "") -> Iterable[ForceRefusal]:
-    """Explain why each member in `names` is refused: damaged or filtered data, or an unfinished CLONE."""
-    for name in names:
-        why = f"InnoDB of {name} reports damaged data ({data[name].damage}). To use the data anyway, add `--to {name}`"
-        if data[name].unfit:
-            without = f", or `--to {instead}` to go on without its last transactions" if instead else ""
-            why = f"{name} is unfit: {data[name].unfit}. To use its data anyway, add `--to {name}`{without}"
-        if data[name].is_half_copied:
-            why = f"{name} has no usable data: a CLONE into it did not finish"
-        yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
-
-
-def _better_but_damaged(chosen: str, held: Mapping[str, GTIDSet], damaged: Iterable[str]) -> Iterable[ForceRefusal]:
-    """Refuse if a damaged member has transactions that `chosen` lacks."""
-    for name in damaged:
-        if name in held and (alone := held[name] - held[chosen]):
-            why = (
-                f"{chosen} lacks {alone.count()} transactions of {name}, but InnoDB of {name} reports damaged data. "
-                f"`--to {chosen}` continues without these transactions. `--to {name}` continues with the damaged data"
-            )
-            yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
-
-
-def _damages(target: str, damaged: Mapping[str, str]) -> Iterable[str]:
-    for name, said in damaged.items():
-        what = "any unreadable data will be lost" if name == target else f"it is rebuilt from {target}"
-        yield f"InnoDB of {name} reports damaged data ({said}): {what}"
-
-
-def _unfitness(target: str, unfit: Mapping[str, str]) -> Iterable[str]:
-    return [f"any rows that {target} lacks will be lost: {unfit[target]}"] if target in unfit else []
-
-
-def _strangers(state: ClusterState, survivors: Collection[str]) -> Iterable[ForceRefusal]:
-    """Refuse survivors that are in the inventory, but not members of the cluster.
-
-    Otherwise `ForceMembers` would be rejected later."""
-    for name in sorted(set(survivors) - set(state.members)) if state.members else ():
-        yield ForceRefusal(ForceReason.UNKNOWN_MEMBER, f"{name} is not a member of {state.cluster}", name)
+    The best candidate has every transaction that the others have. If no such candidate exists, rank them by:
+    (1) has `state.required_gtids`, so it is not known to lack data; (2) was the primary; (3) most transactions."""
+    primary = state.last_primary
+    complete = [m for m in held if all(other <= held[m] for other in held.values())]
+    if complete:
+        return min(complete, key=lambda m: (m != primary, m in state.drains, -members[m].priority, m))
+    return max(held, key=lambda m: (state.required_gtids <= held[m], m == primary, held[m].count(), m), default="")
 
 
 def _voters(probes: Mapping[str, SurvivorProbe], survivors: Collection[str]) -> tuple[str, ...]:
@@ -326,20 +219,91 @@ def _voters(probes: Mapping[str, SurvivorProbe], survivors: Collection[str]) -> 
     return newest.raft.voters if newest else ()
 
 
-def _not_needed(
-    members: Mapping[str, Member], voters: Collection[str], survivors: Collection[str], *, is_done: bool
-) -> Iterable[ForceRefusal]:
-    """Refuse `force-members` if the survivors can elect a leader without it.
+# --- the checks ---------------------------------------------------------------------------------------
+
+
+def _is_needed(survey: _Survey) -> Iterable[ForceRefusal]:
+    """Refuse `force-members` if the survivors can elect a leader and accept writes without it.
 
     Case 1: the survivors are a majority of the members, and also of the Raft voters. (New members do not vote yet.)
     Case 2: an earlier `force-members` has finished (`is_done`), and every voter is a survivor."""
-    without_a_vote = voters and len(set(survivors) & set(voters)) <= len(voters) // 2
-    if len(survivors) > len(members) // 2 and not without_a_vote:
-        text = f"{len(survivors)} of {len(members)} members are a majority: they continue without this command"
+    reports = {m: report for m in survey.held if (report := _current_report(survey.probes[m]))}
+    works = survey.serving or survey.rules.continues_by_itself(survey.state, reports)
+    keeps_primary = set(survey.serving) <= set(survey.survivors)
+    if not works or (keeps_primary and _has_rival(survey)):
+        return
+    answering, voters, members = set(survey.answers), set(survey.voters), survey.members
+    is_done = survey.serving and not survey.fence and len({f.state.branch for f in survey.answers.values()}) == 1
+    without_a_vote = voters and len(answering & voters) <= len(voters) // 2
+    if len(answering) > len(members) // 2 and not without_a_vote:
+        text = f"{len(answering)} of {len(members)} members are a majority: they continue without this command"
         yield ForceRefusal(ForceReason.NOT_NEEDED, text)
-    elif is_done and voters and set(voters) <= set(survivors):
+    elif is_done and voters and voters <= answering:
         text = "this command is not needed: the survivors accept writes, and they are the only voters"
         yield ForceRefusal(ForceReason.NOT_NEEDED, text)
+
+
+def _current_report(found: SurvivorProbe) -> MemberReport | None:
+    """Return the controller's report, updated with what mysqld itself told the probe."""
+    if found.facts is None or found.facts.report.mysql is None:
+        return None
+    mysql = msgspec.structs.replace(found.facts.report.mysql, state=MySQLState.FENCED, observation=found.mysql)
+    return msgspec.structs.replace(found.facts.report, mysql=mysql)
+
+
+def _has_rival(survey: _Survey) -> bool:
+    """Whether an excluded member belongs to a second cluster, made by `force-members`.
+
+    Both clusters may accept writes. The operator must be allowed to end this, even if this cluster has a majority."""
+    others = [found.facts.state for m in survey.excluded if (found := survey.probes.get(m)) and found.facts]
+    return any(one.incarnation >= survey.state.incarnation and one.branch != survey.state.branch for one in others)
+
+
+def _survivors_answer(survey: _Survey) -> Iterable[ForceRefusal]:
+    for name in survey.survivors:
+        found = survey.probes[name]
+        for part, is_silent, error in (
+            ("the controller", found.facts is None, found.facts_error),
+            ("the host", bool(found.host_error), found.host_error),
+            ("mysqld", name in survey.eligible and found.mysql is None, found.mysql_error),
+        ):
+            if is_silent:
+                yield ForceRefusal(ForceReason.SURVIVOR_SILENT, f"{part} of {name} does not answer: {error}", name)
+
+
+def _data_member_survives(survey: _Survey) -> Iterable[ForceRefusal]:
+    if not survey.eligible:
+        text = "none of the survivors is a data member"
+        if replicas := [name for name in survey.survivors if survey.members[name].role is MemberRole.ASYNC]:
+            text += f"; {' or '.join(f'`--to {name}`' for name in replicas)} promotes an async member"
+        yield ForceRefusal(ForceReason.NO_TARGET, text)
+
+
+def _cluster_exists(survey: _Survey) -> Iterable[ForceRefusal]:
+    if not survey.answers or survey.state.phase is not Phase.UNINITIALIZED:
+        return
+    text = "the survivors belong to no cluster: run `raftctl bootstrap` to create one"
+    # A controller that knows no voters waits for a copy of the Raft log, not for bootstrap.
+    if waiting := [facts.node for facts in survey.answers.values() if not facts.raft.voters]:
+        text = (
+            f"the Raft log has not reached {', '.join(waiting)} yet. Start the other hosts that you named in the last "
+            "`force-members` command: one of them has the log. If that host is permanently lost, see "
+            "the paragraph 'A host fails while the command runs' in docs/majority-lost.md"
+        )
+    yield ForceRefusal(ForceReason.NOT_INITIALIZED, text)
+
+
+def _survivors_are_members(survey: _Survey) -> Iterable[ForceRefusal]:
+    """Refuse survivors that are only in the inventory. Otherwise `ForceMembers` would be rejected later."""
+    for name in survey.survivors:
+        if survey.state.members and name not in survey.state.members:
+            yield ForceRefusal(ForceReason.UNKNOWN_MEMBER, f"{name} is not a member of {survey.state.cluster}", name)
+
+
+def _excluded_are_gone(survey: _Survey) -> Iterable[ForceRefusal]:
+    return _excluded_that_answer(
+        survey.rules, survey.members, survey.probes, survey.survivors, survey.excluded, may_fence=survey.may_fence
+    )
 
 
 def _excluded_that_answer(
@@ -373,60 +337,134 @@ def _hears(rules: ForceRules, survivor: SurvivorProbe, member: Member) -> str:
     return rules.hears_mysqld(survivor.mysql, member.mysql) if survivor.mysql and member.mysql else ""
 
 
-def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[str, GTIDSet]) -> str:
-    """Choose the new primary. `held` maps each candidate to its GTID set.
+def _data_are_usable(survey: _Survey) -> Iterable[ForceRefusal]:
+    """Only the operator may choose a damaged or unfit member, and nobody one with an unfinished CLONE."""
+    target = survey.target
+    if target and target not in survey.running:
+        yield ForceRefusal(ForceReason.NO_TARGET, f"{target} is not a surviving member with data", target)
+    elif target and target not in survey.held:
+        yield from _unsound(survey.probes, [target])
+    elif not target and not survey.sound:
+        yield from _unsound(survey.probes, survey.running)
 
-    The best candidate has every transaction that the others have. If no such candidate exists, rank them by:
-    (1) has `state.required_gtids`, so it is not known to lack data; (2) was the primary; (3) most transactions."""
-    primary = state.last_primary
-    complete = [m for m in held if all(other <= held[m] for other in held.values())]
-    if complete:
-        return min(complete, key=lambda m: (m != primary, m in state.drains, -members[m].priority, m))
-    return max(held, key=lambda m: (state.required_gtids <= held[m], m == primary, held[m].count(), m))
+
+def _unsound(probes: Mapping[str, SurvivorProbe], names: Iterable[str], instead: str = "") -> Iterable[ForceRefusal]:
+    """Explain why each member in `names` is refused: damaged or filtered data, or an unfinished CLONE."""
+    for name in names:
+        why = (
+            f"InnoDB of {name} reports damaged data ({probes[name].damage}). To use the data anyway, add `--to {name}`"
+        )
+        if probes[name].unfit:
+            without = f", or `--to {instead}` to go on without its last transactions" if instead else ""
+            why = f"{name} is unfit: {probes[name].unfit}. To use its data anyway, add `--to {name}`{without}"
+        if probes[name].is_half_copied:
+            why = f"{name} has no usable data: a CLONE into it did not finish"
+        yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
 
 
-def _known(state: ClusterState, probes: Mapping[str, SurvivorProbe], survivors: Collection[str]) -> GTIDSet:
+def _writable_primary_stays(survey: _Survey) -> Iterable[ForceRefusal]:
+    target, serving = survey.target, survey.still_serving
+    if target and serving and target not in serving:
+        text = f"{serving[0]} accepts writes: continue with it, and run `raftctl switchover --to {target}` afterwards"
+        yield ForceRefusal(ForceReason.NO_TARGET, text, target)
+
+
+def _no_unsound_member_is_ahead(survey: _Survey) -> Iterable[ForceRefusal]:
+    """The operator must choose if an unfit or damaged member has transactions that the chosen one lacks."""
+    chosen, held, probes = survey.chosen, survey.held, survey.probes
+    if survey.target or not chosen:
+        return
+    ahead = {m: alone for m in held if (alone := held[m] - held[chosen])}
+    yield from _unsound(probes, [m for m in ahead if probes[m].unfit], instead=chosen)
+    for name, alone in ahead.items():
+        if probes[name].damage:
+            why = (
+                f"{chosen} lacks {alone.count()} transactions of {name}, but InnoDB of {name} reports damaged data. "
+                f"`--to {chosen}` continues without these transactions. `--to {name}` continues with the damaged data"
+            )
+            yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
+
+
+_CHECKS: Final = (  # in the order in which the operator reads their refusals
+    _is_needed,
+    _survivors_answer,
+    _data_member_survives,
+    _cluster_exists,
+    _survivors_are_members,
+    _excluded_are_gone,
+    _data_are_usable,
+    _writable_primary_stays,
+    _no_unsound_member_is_ahead,
+)
+
+
+# --- the plan -----------------------------------------------------------------------------------------
+
+
+def _plan(survey: _Survey) -> ForcePlan:
+    chosen = survey.chosen
+    lost = _known(survey) - survey.held[chosen]
+    # An excluded member may have a higher incarnation, if somebody ran `force-members` with other survivors.
+    latest = max(found.facts.state.incarnation for found in survey.probes.values() if found.facts)
+    return ForcePlan(
+        cluster=survey.state.cluster,
+        incarnation=latest + 1,
+        epoch=survey.state.epoch + 1,
+        survivors=survey.survivors,
+        replicas=tuple(m for m in survey.survivors if survey.members[m].role is MemberRole.DATA and m != chosen),
+        excluded=survey.excluded,
+        fence=survey.fence,
+        target=chosen,
+        certificate=survey.held[chosen],
+        lost=lost,
+        losses=tuple(_losses(survey, lost)),
+    )
+
+
+def _known(survey: _Survey) -> GTIDSet:
     """Return all known transactions of the cluster, even those that no survivor has."""
-    sets = [state.required_gtids]
-    sets += [facts.primary_held for name in survivors if (facts := probes[name].facts)]
-    sets += [seen.holds for found in probes.values() if (seen := found.mysql)]
-    return reduce(GTIDSet.__or__, sets)
+    told = [facts.primary_held for facts in survey.answers.values()]
+    seen = [found.mysql.holds for found in survey.probes.values() if found.mysql]
+    return GTIDSet.union_of([survey.state.required_gtids, *told, *seen])
 
 
-def _losses(
-    rules: ForceRules,
-    state: ClusterState,
-    target: str,
-    held: Mapping[str, GTIDSet],
-    known: GTIDSet,
-    *,
-    forgetful: Collection[str],
-) -> Iterable[str]:
-    if missing := known - held[target]:
-        yield f"{target} lacks {missing.count()} transactions that are known to have existed: {missing}"
+def _losses(survey: _Survey, lost: GTIDSet) -> Iterable[str]:
+    target, held = survey.chosen, survey.held
+    if lost:
+        yield f"{target} lacks {lost.count()} transactions that are known to have existed: {lost}"
     for other in held:
-        if other != target and (alone := held[other] - held[target]):
+        if alone := held[other] - held[target]:
             yield f"{other} has {alone.count()} transactions that {target} lacks. {other} is rebuilt without them"
+    yield _about_acknowledged_writes(survey)
+    for name in survey.running:
+        if said := survey.probes[name].damage:
+            what = "any unreadable data will be lost" if name == target else f"it is rebuilt from {target}"
+            yield f"InnoDB of {name} reports damaged data ({said}): {what}"
+    if unfit := survey.probes[target].unfit:
+        yield f"any rows that {target} lacks will be lost: {unfit}"
+
+
+def _about_acknowledged_writes(survey: _Survey) -> str:
+    rules, state, target, held = survey.rules, survey.state, survey.chosen, survey.held
     primary = state.last_primary
     reporters = [m for m in state.sync_set if m in held and m != primary and not state.lost_data(m, held[m])]
-    testifying = [m for m in reporters if m not in forgetful]
+    testifying = [m for m in reporters if not survey.probes[m].forgot]
     if target == primary and state.required_gtids <= held[target]:
-        yield (
+        return (
             f"{target} was the last known primary and has every write that it acknowledged. "
             "If another member became the primary later, that member's writes are lost"
         )
-    elif (
+    if (
         rules.proves_all_acknowledged(state, testifying)
         and target in reporters
         and state.required_gtids <= held[target]  # older acknowledged writes may have been only on the primary
         and all(held[m] <= held[target] for m in reporters)
     ):
-        yield f"the survivors have every write that {primary} acknowledged. Writes on any newer primary are lost"
-    elif rules.proves_all_acknowledged(state, reporters) and len(testifying) < len(reporters):
-        names = ", ".join(m for m in reporters if m in forgetful)
-        yield f"writes that {primary} acknowledged may be lost: about the last second before {names} lost power"
-    else:
-        yield f"writes that {primary} acknowledged may be lost, and their number is unknown"
+        return f"the survivors have every write that {primary} acknowledged. Writes on any newer primary are lost"
+    if rules.proves_all_acknowledged(state, reporters) and len(testifying) < len(reporters):
+        names = ", ".join(m for m in reporters if m not in testifying)
+        return f"writes that {primary} acknowledged may be lost: about the last second before {names} lost power"
+    return f"writes that {primary} acknowledged may be lost, and their number is unknown"
 
 
 # --- what `status` says -----------------------------------------------------------------------------
