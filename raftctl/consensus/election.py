@@ -10,6 +10,7 @@ The pause doubles with each attempt, up to the election timeout.
 
 from __future__ import annotations
 
+from raftctl.backoff import doubled
 from raftctl.consensus import replication
 from raftctl.consensus.state import State
 from raftctl.consensus.types import (
@@ -126,7 +127,7 @@ def _retry_soon(state: State) -> None:
 
     Another candidate may be ahead, or the others may not have noticed yet that the leader is gone."""
     config = state.config
-    longest = min(config.heartbeat_interval * 2 ** min(state.campaigns - 1, 16), config.election_timeout)
+    longest = doubled(config.heartbeat_interval / 2, state.campaigns, most=config.election_timeout)
     retry = state.now + longest * state.rng.uniform(0.5, 1.5)
     state.election_deadline = min(state.election_deadline, retry)
 

@@ -8,41 +8,72 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
-import msgspec
-
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.high_water import has_promoted_since
+from raftctl.planner.local.stalls import Stopwatch
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
 
 RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
-_NOTHING_COMMITTED: Final = (GTIDSet(), (0, 0))
 
 
-class _Kept(msgspec.Struct):
-    report: MemberReport
-    at: float
-    heard_since: float
-    receiving_at: float
-    first: MemberReport
-    marked: MemberReport  # becomes `earlier` when it is CAUGHT_UP_SECONDS old
-    marked_at: float
-    earlier: MemberReport | None = None
-    shut_out_since: float | None = None
-    fenced_since: float = 0.0
-    started: float = 0.0  # when this process of the controller first reported
-    brief_lives: int = 0
-    closed_since: float | None = None
+class _Kept:
+    """One member's last report, and what its earlier ones have shown. `Seen` explains the fields."""
 
+    def __init__(self, report: MemberReport, now: float) -> None:
+        self.report = self.first = report
+        self.at = self.heard_since = self.fenced_since = now
+        self.marked, self.marked_at = report, now  # becomes `earlier` when it is CAUGHT_UP_SECONDS old
+        self.earlier: MemberReport | None = None
+        self.executed: deque[tuple[float, GTIDSet]] = deque()  # about one a second, the oldest first
+        self.started = now  # when this process of the controller first reported
+        self.brief_lives = 0
+        self.receiving_at = float("-inf")
+        self.shut_out, self.closed = Stopwatch(), Stopwatch()
+        self.committed, self.committed_in = GTIDSet(), (0, 0)
 
-def _life(kept: _Kept | None, report: MemberReport, now: float, *, brief: float) -> tuple[float, int]:
-    """Return `started` and `brief_lives` after `report`. Each process numbers its reports from 1."""
-    if kept is None:
-        return now, 0
-    if 0 < report.seq <= kept.report.seq:
-        return now, kept.brief_lives + 1 if kept.at - kept.started < brief else 0
-    return kept.started, kept.brief_lives if now - kept.started < brief else 0
+    def update(self, report: MemberReport, state: ClusterState, now: float) -> None:
+        last, deadline = self.report, state.settings.silence_deadline
+        if was_silent := now - self.at >= deadline:
+            self.heard_since = now
+        if was_silent or report.epoch != last.epoch:
+            self.shut_out.stop()
+        if proof(report) != proof(last):
+            self.first = report
+        if report.fenced_epoch != last.fenced_epoch:
+            self.fenced_since = now
+        if now - self.marked_at >= CAUGHT_UP_SECONDS:
+            self._mark(report, now)
+        if 0 < report.seq <= last.seq:  # each process numbers its reports from 1
+            self.brief_lives = self.brief_lives + 1 if self.at - self.started < deadline else 0
+            self.started = now
+        elif now - self.started >= deadline:
+            self.brief_lives = 0
+        self._note_primary(report, state, now)
+        self.report, self.at = report, now
+
+    def _mark(self, report: MemberReport, now: float) -> None:
+        self.marked, self.marked_at, self.earlier = report, now, self.marked
+        if report.observation is not None:
+            self.executed.append((now, report.observation.gtid_executed))
+            while len(self.executed) > 1 and now - self.executed[1][0] >= BEHIND_SECONDS:
+                self.executed.popleft()
+
+    def _note_primary(self, report: MemberReport, state: ClusterState, now: float) -> None:
+        """Compare two reports of the primary in a row (rules R16, R18)."""
+        before, seen = self.report.observation, report.observation
+        is_primary = report.member == state.primary and report.epoch == self.report.epoch == state.epoch
+        if not is_primary or before is None or seen is None or report.mysql is None or self.report.mysql is None:
+            self.closed.stop()
+            return
+        has_moved = seen.gtid_executed != before.gtid_executed
+        self.closed.note(report.mysql.state is MySQLState.JOINING and not has_moved, now)
+        # Crash recovery commits what nobody has acknowledged. The first commit after it vouches for all that.
+        is_open = report.mysql.state is self.report.mysql.state is MySQLState.PRIMARY
+        counts = is_open and (has_moved or seen.uptime_seconds >= RECOVERED_SECONDS)
+        if counts and (self.committed <= seen.gtid_executed or has_promoted_since(state, self.committed_in)):
+            self.committed, self.committed_in = seen.gtid_executed, (state.incarnation, state.epoch)
 
 
 class ReportBook:
@@ -50,74 +81,37 @@ class ReportBook:
 
     def __init__(self, now: float) -> None:
         self._kept: dict[str, _Kept] = {}
-        self._executed: dict[str, deque[tuple[float, GTIDSet]]] = {}  # about one a second, the oldest first
-        self._committed: dict[str, tuple[GTIDSet, tuple[int, int]]] = {}
         self._listening_since = self._attended = now
 
     def add(self, report: MemberReport, state: ClusterState, now: float) -> None:
         """Store a report that just arrived.
 
         Reports arrive in order, because one connection carries them."""
-        kept = self._kept.get(report.member)
-        heard_since = kept.heard_since if kept and now - kept.at < state.settings.silence_deadline else now
-        receiving = bool(state.primary) and receives(state, report)
-        receiving_at = now if receiving else kept.receiving_at if kept else float("-inf")
-        first = kept.first if kept and proof(kept.report) == proof(report) else report
-        marked, marked_at, earlier = (kept.marked, kept.marked_at, kept.earlier) if kept else (report, now, None)
-        if now - marked_at >= CAUGHT_UP_SECONDS:
-            marked, marked_at, earlier = report, now, marked
-            self._note_executed(report, now)
-        shut_out = self._shut_out_since(report, state, now)
-        fenced_since = kept.fenced_since if kept and kept.report.fenced_epoch == report.fenced_epoch else now
-        life = _life(kept, report, now, brief=state.settings.silence_deadline)
-        self._kept[report.member] = _Kept(
-            report, now, heard_since, receiving_at, first, marked, marked_at, earlier, shut_out, fenced_since, *life
-        )
-        if kept and report.member == state.primary and report.epoch == kept.report.epoch == state.epoch:
-            self._note_primary(kept, report, state, now)
-
-    def _note_primary(self, kept: _Kept, report: MemberReport, state: ClusterState, now: float) -> None:
-        """Compare two reports of the primary in a row (rules R16, R18)."""
-        before, seen = kept.report.observation, report.observation
-        if before is None or seen is None or report.mysql is None or kept.report.mysql is None:
-            return
-        has_moved = seen.gtid_executed != before.gtid_executed
-        if report.mysql.state is MySQLState.JOINING and not has_moved:
-            self._kept[report.member].closed_since = now if kept.closed_since is None else kept.closed_since
-        # Crash recovery commits what nobody has acknowledged. The first commit after it vouches for all that.
-        is_open = report.mysql.state is kept.report.mysql.state is MySQLState.PRIMARY
-        if is_open and (has_moved or seen.uptime_seconds >= RECOVERED_SECONDS):
-            epoch = (state.incarnation, state.epoch)
-            most, its_epoch = self._committed.get(report.member, (GTIDSet(), epoch))
-            if most <= seen.gtid_executed or has_promoted_since(state, its_epoch):
-                self._committed[report.member] = seen.gtid_executed, epoch
-
-    def _note_executed(self, report: MemberReport, now: float) -> None:
-        if report.observation is not None:
-            marks = self._executed.setdefault(report.member, deque())
-            marks.append((now, report.observation.gtid_executed))
-            while len(marks) > 1 and now - marks[1][0] >= BEHIND_SECONDS:
-                marks.popleft()
+        is_shut_out = self._is_shut_out(report, state)
+        if kept := self._kept.get(report.member):
+            kept.update(report, state, now)
+        else:
+            kept = self._kept[report.member] = _Kept(report, now)
+        kept.shut_out.note(is_shut_out, now)
+        if state.primary and receives(state, report):
+            kept.receiving_at = now
 
     def executed_long_ago(self, member: str) -> GTIDSet:
         """Return what the member had executed at least BEHIND_SECONDS before its last report."""
-        marks = self._executed.get(member)
+        marks = self._kept[member].executed if member in self._kept else None
         return marks[0][1] if marks and marks[-1][0] - marks[0][0] >= BEHIND_SECONDS else GTIDSet()
 
-    def _shut_out_since(self, report: MemberReport, state: ClusterState, now: float) -> float | None:
-        """Return since when the member hears the primary's controller, but cannot replicate from its working mysqld."""
-        primary, kept = self.latest(state.primary), self._kept.get(report.member)
+    def _is_shut_out(self, report: MemberReport, state: ClusterState) -> bool:
+        """Whether the member hears the primary's controller, but cannot replicate from its working mysqld."""
+        primary = self.latest(state.primary)
         if primary is None or primary.mysql is None or primary.mysql.state is not MySQLState.PRIMARY:
-            return None
+            return False
         channel = report.observation.channel if report.observation else None
         if not (channel and channel.is_shut_out and channel.source == state.members[state.primary].mysql):
-            return None
+            return False
         if report.member in (*state.locked, *primary.locked):
-            return None
-        if not report.hears_primary or primary.unanswered_seconds >= state.settings.election_timeout:
-            return None
-        goes_on = kept and kept.report.epoch == report.epoch and now - kept.at < state.settings.silence_deadline
-        return kept.shut_out_since if kept and goes_on and kept.shut_out_since is not None else now
+            return False
+        return report.hears_primary and primary.unanswered_seconds < state.settings.election_timeout
 
     def attend(self, now: float, *, gap_max: float) -> None:
         """Record that this process is running. Call it regularly, and before each `view`.
@@ -167,18 +161,17 @@ class ReportBook:
                     heard_seconds=now - kept.heard_since,
                     receiving_age=now - kept.receiving_at,
                     hung_up_seconds=hung_up.get(name),
-                    shut_out_seconds=0.0 if kept.shut_out_since is None else kept.at - kept.shut_out_since,
+                    shut_out_seconds=kept.shut_out.seconds(kept.at),
                     fenced_seconds=now - kept.fenced_since,
                     brief_lives=kept.brief_lives,
                     first=kept.first,
                     earlier=kept.earlier,
                     executed_long_ago=self.executed_long_ago(name),
-                    committed=committed,
-                    committed_in=committed_in,
-                    closed_seconds=0.0 if kept.closed_since is None else kept.at - kept.closed_since,
+                    committed=kept.committed,
+                    committed_in=kept.committed_in,
+                    closed_seconds=kept.closed.seconds(kept.at),
                 )
                 for name, kept in self._kept.items()
-                for committed, committed_in in [self._committed.get(name, _NOTHING_COMMITTED)]
             },
             listening_seconds=now - self._listening_since,
             version_seconds=now - version_since,

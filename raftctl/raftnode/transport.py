@@ -21,6 +21,7 @@ import weakref
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
+from raftctl.backoff import Backoff
 from raftctl.listener import CLOSE_SECONDS, Listener
 from raftctl.raftnode.connection import EOF, RESET, PeerAddress, PeerConnection
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
@@ -267,8 +268,7 @@ class PeerTransport:
         return self._me.node_id < peer_id
 
     async def _dial_forever(self, peer: _Peer) -> None:
-        shortest = BACKOFF_MIN if self._dials(peer.node_id) else BACKOFF_MIN_KNOCKING
-        backoff = shortest
+        backoff = Backoff(BACKOFF_MIN if self._dials(peer.node_id) else BACKOFF_MIN_KNOCKING, BACKOFF_MAX)
         while True:
             if peer.connection is None:
                 peer.knocked.clear()
@@ -286,12 +286,11 @@ class PeerTransport:
                     pass
                 peer.asked.set()
             if peer.connection is not None:
-                backoff = shortest
+                backoff.reset()
                 await peer.disconnected.wait()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(backoff * self._rng.uniform(0.5, 1.0)):
+                async with asyncio.timeout(backoff.failed() * self._rng.uniform(0.5, 1.0)):
                     await peer.knocked.wait()
-            backoff = min(backoff * 2, BACKOFF_MAX)
 
     async def _dial(self, peer: _Peer) -> None:
         """Try to connect once. Returns when the handshake has succeeded or failed."""

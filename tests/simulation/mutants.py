@@ -333,7 +333,9 @@ MUTANTS += [
         "_primary_epoch(state)",
         MARKS,
     ),
-    Mutant("R16: let the leader's record shrink", REPORTS, "has_promoted_since(state, its_epoch)", "True", MARKS),
+    Mutant(
+        "R16: let the leader's record shrink", REPORTS, "has_promoted_since(state, self.committed_in)", "True", MARKS
+    ),
     Mutant("R17: promote a member that nobody can follow", REHEARSAL, " if m not in failed]", "]", RULES),
     Mutant("R17: repair an account that is locked on purpose", REHEARSAL, " and m not in state.locked", "", RULES),
     Mutant("R18: overlook a stall", DIAGNOSIS, "stall.seconds >= STALL_SECONDS", "False", RULES),

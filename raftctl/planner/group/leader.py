@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.backoff import doubled
 from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.commands import (
     AbortSwitchover,
@@ -315,7 +316,7 @@ def _founding_seconds(state: ClusterState) -> float:
     kinds = (entry.kind for entry in reversed(state.history))
     since_it_worked = takewhile(lambda kind: kind not in (Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED), kinds)
     attempts = sum(kind == Event.PROMOTE for kind in since_it_worked)
-    return min(FOUNDING_SECONDS * 2.0 ** min(max(attempts - 2, 0), 16), FOUNDING_SECONDS_MAX)
+    return doubled(FOUNDING_SECONDS, attempts - 2, most=FOUNDING_SECONDS_MAX)
 
 
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:

@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.backoff import Backoff, doubled
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.group import lacks_members
 from raftctl.cluster.group_view import GroupState, GroupView
@@ -16,7 +17,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.local import is_closing
 from raftctl.planner.local.actions import Action, ForceGroup, FoundGroup, HoldWrites, JoinGroup, LeaveGroup
-from raftctl.planner.local.stalls import HANGING_SECONDS
+from raftctl.planner.local.stalls import HANGING_SECONDS, Stopwatch
 from raftctl.planner.plans import LocalContext
 
 STARTING_SECONDS: Final = 300.0  # a long relay log delays mysqld's first answer, and does so again after a kill
@@ -25,7 +26,7 @@ PLUGIN_SECONDS: Final = 120.0  # MySQL itself gives up on a join after 60 s
 APPLIER_FAILURES: Final = 3  # at the same transaction; then only a rebuild helps
 REBUILD_SECONDS: Final = 30.0  # the pause after a rebuild, if the applier fails again. It doubles each time
 REBUILD_SECONDS_MAX: Final = 3600.0
-_STILL_RUNS: Final = "(MySQL error 3663)"  # an earlier START or STOP GROUP_REPLICATION has not ended
+_STILL_RUNS: Final = 3663  # MySQL's error if an earlier START or STOP GROUP_REPLICATION has not ended
 
 
 class FailingApplier:
@@ -35,14 +36,13 @@ class FailingApplier:
         self._server_uuid = ""
         self._executed = GTIDSet()
         self._failures: set[str] = set()  # the times of the errors, as MySQL shows them
-        self._pause = REBUILD_SECONDS
-        self._not_before = float("-inf")
+        self.rebuilds = Backoff(REBUILD_SECONDS, REBUILD_SECONDS_MAX)
 
     def note(self, seen: MySQLObservation, group: GroupView, now: float) -> None:
         if seen.server_uuid != self._server_uuid and self._failures:  # it was rebuilt
-            if now - self._not_before > REBUILD_SECONDS_MAX:
-                self._pause = REBUILD_SECONDS
-            self._not_before, self._pause = now + self._pause, min(2 * self._pause, REBUILD_SECONDS_MAX)
+            if now - self.rebuilds.not_before > REBUILD_SECONDS_MAX:
+                self.rebuilds.reset()
+            self.rebuilds.failed(now)
         works = group.state is GroupState.ONLINE and seen.holds <= seen.gtid_executed
         if works or (seen.server_uuid, seen.gtid_executed) != (self._server_uuid, self._executed):
             self._server_uuid, self._executed, self._failures = seen.server_uuid, seen.gtid_executed, set()
@@ -52,9 +52,6 @@ class FailingApplier:
     @property
     def fails_for_good(self) -> bool:
         return len(self._failures) >= APPLIER_FAILURES
-
-    def may_rebuild(self, now: float) -> bool:
-        return now >= self._not_before
 
 
 class HeldWrites:
@@ -81,14 +78,15 @@ class GroupMemory:
         self._is_starting = False  # mysqld was down, and has not answered since
         self._observed_at = 0.0
         self._kills = 0  # since the member was last ONLINE
-        self._plugin_hangs_since: float | None = None
+        self._plugin_hangs = Stopwatch()
         self._stop_hangs = False  # else it is the start
-        self._switchover_since: float | None = None
+        self._switchover = Stopwatch()
         self._applier = FailingApplier()
         self._writes = HeldWrites()
 
     def mysqld_starts(self) -> None:
-        self._group, self._is_starting, self._plugin_hangs_since = None, True, None
+        self._group, self._is_starting = None, True
+        self._plugin_hangs.stop()
 
     def observed(
         self, state: ClusterState, seen: MySQLObservation | None, context: LocalContext, now: float
@@ -100,24 +98,20 @@ class GroupMemory:
         self._applier.note(seen, group, now)
         self._writes.note(state, seen, group, stays_closed=context.stays_closed)
         if group.state is GroupState.ONLINE:
-            self.error, self._kills, self._plugin_hangs_since = "", 0, None
+            self.error, self._kills = "", 0
+            self._plugin_hangs.stop()
         else:
             self.error = group.error or self.error
         if group.state is GroupState.RECOVERING and not self._stop_hangs:
-            self._plugin_hangs_since = None  # the start has ended, and catching up may take hours
-        if state.phase is not Phase.SWITCHOVER and not is_closing(seen):
-            self._switchover_since = None
-        elif self._switchover_since is None:
-            self._switchover_since = now
-        hangs_since, changes_since = self._plugin_hangs_since, self._switchover_since
+            self._plugin_hangs.stop()  # the start has ended, and catching up may take hours
         return msgspec.structs.replace(
             context,
             group_error=self.error,
             applier_fails_for_good=self._applier.fails_for_good,
-            may_rebuild=self._applier.may_rebuild(now),
+            may_rebuild=self._applier.rebuilds.is_due(now),
             writes_held=self._writes.is_held,
-            switchover_seconds=0.0 if changes_since is None else now - changes_since,
-            plugin_hangs=hangs_since is not None and now - hangs_since >= self._longer(PLUGIN_SECONDS),
+            switchover_seconds=self._switchover.note(state.phase is Phase.SWITCHOVER or is_closing(seen), now),
+            plugin_hangs=self._plugin_hangs.seconds(now) >= self._longer(PLUGIN_SECONDS),
         )
 
     def must_kill(self, state: ClusterState, me: str, unanswered_seconds: float, *, killed: bool) -> bool:
@@ -139,25 +133,21 @@ class GroupMemory:
 
     def _longer(self, seconds: float) -> float:
         """Double the time for each kill, after the first, that has not helped."""
-        return float(seconds * 2 ** min(max(self._kills - 1, 0), 8))
+        return doubled(seconds, self._kills - 1, most=256 * seconds)
 
     def done(self, action: Action) -> None:
         if isinstance(action, HoldWrites):
             self._writes.is_held = True  # the members may be back before the next observation
         if isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
-            self._plugin_hangs_since = None
+            self._plugin_hangs.stop()
         if isinstance(action, LeaveGroup) and action.kill:
             self._kills += 1
             self.mysqld_starts()
 
-    def failed(self, action: Action, error: str) -> None:
-        if not isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
-            return
-        self.error, self._stop_hangs = error, isinstance(action, LeaveGroup)
-        if not (self._stop_hangs or _STILL_RUNS in error):
-            self._plugin_hangs_since = None
-        elif self._plugin_hangs_since is None:
-            self._plugin_hangs_since = self._observed_at
+    def failed(self, action: Action, error: str, code: int) -> None:
+        if isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
+            self.error, self._stop_hangs = error, isinstance(action, LeaveGroup)
+            self._plugin_hangs.note(self._stop_hangs or code == _STILL_RUNS, self._observed_at)
 
 
 def why_to_end(running: Action | None, state: ClusterState) -> str | None:

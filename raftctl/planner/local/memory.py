@@ -135,8 +135,9 @@ class Memory:
         self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
         self._is_starting = False
         self._has_caught_up = False  # since the last probe
-        self._accounts_at = self._epoch_at = now
-        self._opened_at = self._tested_at = self._repaired_at = float("-inf")
+        self._epoch_at = now
+        self._opened_at = float("-inf")
+        self._begun_at: dict[type[Action], float] = {CheckAccounts: now}
         self.high_water = HighWater(held)
         self.went_backwards = ""  # how, at the last probe
         self.moved_at = now  # when something last moved on this mysqld
@@ -163,16 +164,11 @@ class Memory:
         The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
         self.proofs = self.proofs.in_session(probe.session)
         known = self._with_own_findings(state, probe, known, now)
-        # An fsync can fail while mysqld runs.
-        if self.went_backwards or (known.forgot and (self._has_caught_up or not self.report.forgot)):
-            self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
-        self._has_caught_up = False
+        self._revise_proofs(probe.observation, known)
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
             self._epoch_at = now
         seen, self._is_starting = probe.observation, known.started_read_only
-        if seen is not None and seen.channel is not None and seen.channel.applier_running and self.proofs.start_failed:
-            self.proofs = msgspec.structs.replace(self.proofs, start_failed=False)
         if seen is not None:
             seen = self.outside_acks.note(state, seen, known.reports, now)
             probe = msgspec.structs.replace(probe, observation=seen)
@@ -188,27 +184,42 @@ class Memory:
         if probe.state is MySQLState.DOWN or known.started_read_only:
             self._group.mysqld_starts()
         context = self._group.observed(state, seen, self._context(state, seen, known, now), now)
-        plan, rules = LocalPlan(note=probe.error), self._rules(state.engine)
+        plan = LocalPlan(note=probe.error)
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
-            plan = rules.decide_local(state, self._me, seen, context)
-            plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
-            if known.was_primary and not known.confirmed and state.primary != self._me and seen.writable:
-                # `state` may be a snapshot from before this member's promotion. Lease and failsafe decide (R7, R14).
-                plan = LocalPlan(note="waits for the controllers' quorum")
-            applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
-            is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
-            if is_blocked and not any(map(closes, plan.actions)):
-                plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
-            plan = self._with_repair(state, plan, known, now)
+            plan = self._plan(state, seen, context, known, now)
         elif probe.state is MySQLState.UNRESPONSIVE:
-            plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
+            plan = LocalPlan(self._end_unresponsive(state, known), note=probe.error)
         if seen is not None and not plan.actions:
             self._lock_wait = False  # no action needs the lock now
         self._planned = plan.actions
         self.report = self._make_report(state, probe, plan, context, known, now)
         self._note_movement(seen, known, now)
         return plan
+
+    def _revise_proofs(self, seen: MySQLObservation | None, known: Circumstances) -> None:
+        # An fsync can fail while mysqld runs.
+        if self.went_backwards or (known.forgot and (self._has_caught_up or not self.report.forgot)):
+            self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
+        self._has_caught_up = False
+        if seen is not None and seen.channel is not None and seen.channel.applier_running and self.proofs.start_failed:
+            self.proofs = msgspec.structs.replace(self.proofs, start_failed=False)
+
+    def _plan(
+        self, state: ClusterState, seen: MySQLObservation, context: LocalContext, known: Circumstances, now: float
+    ) -> LocalPlan:
+        """Return the engine's plan, with what both engines add to it."""
+        rules = self._rules(state.engine)
+        plan = rules.decide_local(state, self._me, seen, context)
+        plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
+        if known.was_primary and not known.confirmed and state.primary != self._me and seen.writable:
+            # `state` may be a snapshot from before this member's promotion. Lease and failsafe decide (R7, R14).
+            plan = LocalPlan(note="waits for the controllers' quorum")
+        applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
+        is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
+        if is_blocked and not any(map(closes, plan.actions)):
+            plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
+        return self._with_repair(state, plan, known, now)
 
     def _with_own_findings(
         self, state: ClusterState, probe: ProbeResult, known: Circumstances, now: float
@@ -236,7 +247,7 @@ class Memory:
         return known
 
     def _with_repair(self, state: ClusterState, plan: LocalPlan, known: Circumstances, now: float) -> LocalPlan:
-        if not known.confirmed or now - self._repaired_at < REPAIR_SECONDS or any(map(closes, plan.actions)):
+        if not known.confirmed or self._since(RepairAccounts, now) < REPAIR_SECONDS or any(map(closes, plan.actions)):
             return plan
         repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
         if repair is None or not self._backoff.is_due(repair, now, is_urgent=False):
@@ -257,12 +268,12 @@ class Memory:
             self.moved_at = now
         self._visited.add(position)
 
-    def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
+    def _end_unresponsive(self, state: ClusterState, known: Circumstances) -> tuple[Action, ...]:
         """Return the action that stops an unresponsive local mysqld, or () to keep waiting.
 
         With semi-sync, the action fences mysqld. With Group Replication, it kills mysqld, which then restarts."""
         hangs = known.unanswered_seconds >= HANGING_SECONDS
-        if rules.needs_lease:
+        if self._rules(state.engine).needs_lease:
             # Fencing may kill mysqld, and recovery is slow. So wait HANGING_SECONDS, unless others can commit.
             # Never fence mysqld while it starts, because a long relay log can make every start slow.
             is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)
@@ -276,7 +287,7 @@ class Memory:
     def _context(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
     ) -> LocalContext:
-        before = self.report.mysql.observation if self.report.mysql is not None else None
+        before = self.report.observation
         group = seen.group if seen else None
         return LocalContext(
             confirmed=known.confirmed,
@@ -284,17 +295,17 @@ class Memory:
             proofs=self.proofs.in_epoch(state.epoch),
             commits_stalled=self._commits.is_due(now),
             stall=known.stall,
-            tests_commit=known.commit_is_slow and now - self._tested_at >= TEST_SECONDS,
+            tests_commit=known.commit_is_slow and self._since(FlushPendingAcks, now) >= TEST_SECONDS,
             replica_connected=self._commits.replica_connected,
             outside_acks=self.outside_acks.extra,
             outsiders_in_the_way=self.outside_acks.in_the_way,
             held_up=self._lock_wait or self._applier.is_due(now),
-            retry_applier=self._applier_backoff.is_over(now),
+            retry_applier=self._applier_backoff.is_due(now),
             stays_closed=self._closed.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,
-            may_join=self._join_backoff.is_over(now),
-            accounts_due=now - self._accounts_at >= ACCOUNTS_SECONDS,
+            may_join=self._join_backoff.is_due(now),
+            accounts_due=self._since(CheckAccounts, now) >= ACCOUNTS_SECONDS,
             incomplete=known.incomplete,
             unverified=known.unverified,
             errant=known.errant | known.findings.harmless,
@@ -431,20 +442,18 @@ class Memory:
         is_urgent = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
         return self._backoff.is_due(action, now, is_urgent=is_urgent)
 
+    def _since(self, kind: type[Action], now: float) -> float:
+        return now - self._begun_at.get(kind, float("-inf"))
+
     def begins(self, action: Action, now: float) -> None:
         """Record that `action` starts now."""
         self._backoff.begins(action, now)
         self.high_water.begins(action)
-        if isinstance(action, FlushPendingAcks):
-            self._tested_at = now
-        if isinstance(action, RepairAccounts):
-            self._repaired_at = now
+        self._begun_at[type(action)] = now
         if isinstance(action, StartApplier):
             self._applier_backoff.tried(now)
         if isinstance(action, JoinGroup):
-            self._join_backoff.tried(now)
-        if isinstance(action, CheckAccounts):
-            self._accounts_at = now
+            self._join_backoff.failed(now)
         if isinstance(action, EnableWrites):
             self._may_commit = True
 
@@ -462,12 +471,12 @@ class Memory:
         if isinstance(action, EnableWrites):
             self._opened_at = now
 
-    def failed(self, action: Action, error: str, *, lock_wait: bool = False) -> None:
-        """Record that `action` failed. `lock_wait`: it timed out waiting for a lock."""
+    def failed(self, action: Action, error: str, *, lock_wait: bool = False, code: int = 0) -> None:
+        """Record that `action` failed. `lock_wait`: it timed out waiting for a lock. `code`: MySQL's error."""
         self.failure, self._lock_wait = f"cannot {GOALS[type(action)]}: {error}", lock_wait
         self._backoff.ends(action, self.failure)
         self.proofs = self.proofs.failed(action)
-        self._group.failed(action, error)
+        self._group.failed(action, error, code)
 
     def accounts_changed(self) -> None:
         """Let the next plan create the replication accounts again.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Final
 
+from raftctl.backoff import doubled
 from raftctl.planner.local import actions as do
 
 FREE_TRIES: Final = 3  # so many attempts follow each other without a pause
@@ -158,7 +159,7 @@ class ReadmissionBackoff:
         known = self._of(member, epoch)
         known.lockouts = self.number(member, epoch, now)
         if (further := known.lockouts - FREE_TRIES) > 0:
-            known.rests_until = now + min(READMISSION_SECONDS * 2 ** min(further - 1, 16), READMISSION_SECONDS_MAX)
+            known.rests_until = now + doubled(READMISSION_SECONDS, further - 1, most=READMISSION_SECONDS_MAX)
 
     def admitted(self, member: str, epoch: int, now: float) -> None:
         known = self._of(member, epoch)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from raftctl.backoff import Backoff, doubled
 from raftctl.cluster.facts import STALLED_SECONDS, Stall
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
@@ -26,14 +27,36 @@ JOINED_SECONDS: Final = 10.0  # a member that has been online for this time has 
 PAUSE_SECONDS: Final = 3.0  # a client that gives up waiting for a lock may pause this long before its next attempt
 
 
+class Stopwatch:
+    """Measures how long a condition has been true without a break."""
+
+    def __init__(self) -> None:
+        self._since: float | None = None
+
+    def note(self, is_true: bool, now: float, *, anew: bool = False) -> float:
+        """Record whether the condition is true now, and return `seconds`. With `anew`, earlier time does not count."""
+        if anew or not is_true:
+            self.stop()
+        if is_true and self._since is None:
+            self._since = now
+        return self.seconds(now)
+
+    def stop(self) -> None:
+        self._since = None
+
+    def seconds(self, now: float) -> float:
+        """Return how long the condition has been true, 0 if it is false."""
+        return 0.0 if self._since is None else now - self._since
+
+
 class StalledCommits:
     """Detects commits that have waited too long for acknowledgements."""
 
     def __init__(self) -> None:
         self._owned = GTIDSet()
-        self._since: float | None = None
-        self._began = 0.0
-        self._patience = FLUSH_AFTER_SECONDS
+        self._waiting = Stopwatch()
+        self._unflushed = Stopwatch()
+        self._flushes = 0
         self._clients = 0
         self.seconds = 0.0  # how long the same commits had been waiting at the last observation
         self.replica_connected = False  # an additional replica has connected while commits were waiting
@@ -42,22 +65,22 @@ class StalledCommits:
         waiting = seen.gtid_owned if seen is not None and seen.semi_sync.wait_sessions else GTIDSet()
         clients = seen.semi_sync.clients if seen is not None else 0
         self.replica_connected = bool(waiting) and (self.replica_connected or clients > max(self._clients, 1))
-        self._clients = clients
-        if not waiting or self._since is None or not self._owned <= waiting:
-            self._patience, self._began = FLUSH_AFTER_SECONDS, now
-            self._since = now if waiting else None
-        self._owned, self.seconds = waiting, now - self._began
+        if are_new := not (self._owned and self._owned <= waiting):
+            self._flushes = 0
+        self._unflushed.note(bool(waiting), now, anew=are_new)
+        self.seconds = self._waiting.note(bool(waiting), now, anew=are_new)
+        self._owned, self._clients = waiting, clients
 
     def is_due(self, now: float) -> bool:
-        return self._since is not None and now - self._since >= self._patience
+        return self._unflushed.seconds(now) >= doubled(FLUSH_AFTER_SECONDS, self._flushes, most=FLUSH_AFTER_SECONDS_MAX)
 
     def acks_flushed(self, now: float) -> None:
         """Record that an empty transaction was sent to release the waiting commits.
 
         The next attempt comes after twice the delay, because each failed attempt leaves one more session hanging."""
         self.replica_connected = False
-        self._patience = min(2 * self._patience, FLUSH_AFTER_SECONDS_MAX)
-        self._since = now if self._since is not None else None
+        self._flushes += 1
+        self._unflushed.note(bool(self._owned), now, anew=True)
 
 
 class NoProgress:
@@ -67,16 +90,14 @@ class NoProgress:
         self._has_work = has_work
         self._seconds = seconds
         self._executed = GTIDSet()
-        self._since: float | None = None
+        self._stuck = Stopwatch()
 
     def note(self, seen: MySQLObservation | None, now: float) -> None:
-        if seen is None or not self._has_work(seen):
-            self._since = None
-        elif self._since is None or seen.gtid_executed != self._executed:
-            self._executed, self._since = seen.gtid_executed, now
+        before, self._executed = self._executed, seen.gtid_executed if seen else GTIDSet()
+        self._stuck.note(seen is not None and self._has_work(seen), now, anew=before != self._executed)
 
     def is_due(self, now: float) -> bool:
-        return self._since is not None and now - self._since >= self._seconds
+        return self._stuck.seconds(now) >= self._seconds
 
 
 def stalled_applier() -> NoProgress:
@@ -105,56 +126,42 @@ class ApplierRetryBackoff:
     The pause doubles with each try. It is reset after the applier has run for as long as the longest pause."""
 
     def __init__(self) -> None:
-        self._pause = APPLIER_REST_SECONDS
+        self._tries = 0
         self._until: float | None = None  # None: no restart is planned
-        self._runs_since: float | None = None
+        self._running = Stopwatch()
 
     def note(self, seen: MySQLObservation | None, now: float) -> None:
         channel = seen.channel if seen is not None else None
-        if channel is None or not channel.applier_running:
-            self._runs_since = None
-            if channel is not None and channel.applier_error_code and self._until is None:
-                self._until = now + self._pause
-            return
-        self._until = None
-        if self._runs_since is None:
-            self._runs_since = now
-        elif now - self._runs_since >= APPLIER_REST_SECONDS_MAX:
-            self._pause = APPLIER_REST_SECONDS
+        runs = channel is not None and channel.applier_running
+        if self._running.note(runs, now) >= APPLIER_REST_SECONDS_MAX:
+            self._tries = 0
+        if runs:
+            self._until = None
+        elif channel is not None and channel.applier_error_code and self._until is None:
+            self._until = now + doubled(APPLIER_REST_SECONDS, self._tries, most=APPLIER_REST_SECONDS_MAX)
 
-    def is_over(self, now: float) -> bool:
+    def is_due(self, now: float) -> bool:
         return self._until is not None and now >= self._until
 
     def tried(self, now: float) -> None:
         if self._until is not None:
-            self._pause = min(2 * self._pause, APPLIER_REST_SECONDS_MAX)
-            self._until = now + self._pause
+            self._tries += 1
+            self._until = now + doubled(APPLIER_REST_SECONDS, self._tries, most=APPLIER_REST_SECONDS_MAX)
 
 
-class JoinBackoff:
+class JoinBackoff(Backoff):
     """Decides when to join a MySQL group again.
 
-    Each attempt interrupts the group for a moment. So the time between two attempts doubles, until one succeeds."""
+    Each attempt interrupts the group for a moment. So each one counts as failed, until the member has stayed ONLINE."""
 
     def __init__(self) -> None:
-        self._pause = JOIN_SECONDS
-        self._until = 0.0
-        self._inside_since: float | None = None
+        super().__init__(JOIN_SECONDS, JOIN_SECONDS_MAX)
+        self._online = Stopwatch()
 
     def note(self, seen: MySQLObservation | None, now: float) -> None:
-        if seen is None or seen.group is None or seen.group.state is not GroupState.ONLINE:
-            self._inside_since = None
-        elif self._inside_since is None:
-            self._inside_since = now
-        elif now - self._inside_since >= JOINED_SECONDS:
-            self._pause, self._until = JOIN_SECONDS, now
-
-    def is_over(self, now: float) -> bool:
-        return now >= self._until
-
-    def tried(self, now: float) -> None:
-        self._until = now + self._pause
-        self._pause = min(2 * self._pause, JOIN_SECONDS_MAX)
+        is_online = seen is not None and seen.group is not None and seen.group.state is GroupState.ONLINE
+        if self._online.note(is_online, now) >= JOINED_SECONDS:
+            self.reset()
 
 
 # Rule R18 for one mysqld: do the writes that have begun finish? A statement that runs for long proves nothing: it may

@@ -173,12 +173,12 @@ def test_the_error_of_a_join_stays_in_the_report_until_the_member_is_online() ->
     assert (db3.memory.report.mysql.error, db3.memory.report.note) == ("", "")
 
 
-@pytest.mark.parametrize(("error", "kills"), [("it still runs (MySQL error 3663)", True), ("refused", False)])
-def test_a_start_of_the_plugin_that_never_ends_is_killed(error: str, kills: bool) -> None:
+@pytest.mark.parametrize(("code", "kills"), [(3663, True), (3092, False)])
+def test_a_start_of_the_plugin_that_never_ends_is_killed(code: int, kills: bool) -> None:
     db3 = Controller("db3")
     for now in (0.0, limits.PLUGIN_SECONDS - 1):
         assert db3.sees(outside(), now) != KILL
-        db3.memory.failed(do.JoinGroup(), error)
+        db3.memory.failed(do.JoinGroup(), "refused", code=code)
     assert (db3.sees(outside(), limits.PLUGIN_SECONDS) == KILL) == kills
 
 
@@ -186,7 +186,7 @@ def test_a_start_of_the_plugin_that_never_ends_is_killed(error: str, kills: bool
 def test_a_member_that_catches_up_after_a_slow_start_is_not_killed(action: do.Action, kills: bool) -> None:
     db3, recovers = Controller("db3"), seen_in(with_state(a_group("db3"), "db3", GroupState.RECOVERING))
     db3.sees(outside(), 0.0)
-    db3.memory.failed(action, "it still runs (MySQL error 3663)")
+    db3.memory.failed(action, "it still runs", code=3663)
     assert db3.sees(recovers, limits.PLUGIN_SECONDS) == (KILL if kills else ())
 
 

@@ -20,6 +20,7 @@ from raftctl.planner.local.stalls import (
     ApplierRetryBackoff,
     JoinBackoff,
     StalledCommits,
+    Stopwatch,
     closed_primary,
     stalled_applier,
 )
@@ -175,12 +176,12 @@ def test_each_failure_of_the_applier_makes_the_pause_longer() -> None:
     for _ in range(6):
         rest.note(FAILED, now)
         begun = now
-        while not rest.is_over(now):
+        while not rest.is_due(now):
             now += 0.5
         pauses.append(now - begun)
         rest.tried(now)
         rest.note(RUNNING, now + 0.1)
-        assert not rest.is_over(now + 1000.0), "it runs"
+        assert not rest.is_due(now + 1000.0), "it runs"
     assert pauses == [5.0, 10.0, 20.0, 40.0, 60.0, 60.0]
 
 
@@ -189,8 +190,8 @@ def test_an_applier_that_cannot_start_is_tried_rarely() -> None:
     rest.note(FAILED, 0.0)
     rest.tried(APPLIER_REST_SECONDS)
     rest.note(FAILED, APPLIER_REST_SECONDS)
-    assert not rest.is_over(2 * APPLIER_REST_SECONDS)
-    assert rest.is_over(3 * APPLIER_REST_SECONDS)
+    assert not rest.is_due(2 * APPLIER_REST_SECONDS)
+    assert rest.is_due(3 * APPLIER_REST_SECONDS)
 
 
 def test_a_long_run_without_an_error_resets_the_pause() -> None:
@@ -200,27 +201,36 @@ def test_a_long_run_without_an_error_resets_the_pause() -> None:
     rest.note(RUNNING, 6.0)
     rest.note(RUNNING, 6.0 + APPLIER_REST_SECONDS_MAX)
     rest.note(FAILED, 100.0)
-    assert rest.is_over(100.0 + APPLIER_REST_SECONDS)
+    assert rest.is_due(100.0 + APPLIER_REST_SECONDS)
 
 
 def test_an_applier_that_was_stopped_without_an_error_needs_no_pause() -> None:
     rest = ApplierRetryBackoff()
     rest.note(a_replica(channel=a_channel(applier_running=False)), 0.0)
-    assert not rest.is_over(1000.0)
+    assert not rest.is_due(1000.0)
 
 
 def test_attempts_to_join_a_group_become_rare_until_one_succeeds() -> None:
     backoff, now = JoinBackoff(), 100.0
     for pause in (JOIN_SECONDS, 2 * JOIN_SECONDS, 4 * JOIN_SECONDS):
-        assert backoff.is_over(now)
-        backoff.tried(now)
-        assert not backoff.is_over(now + pause - 0.1)
+        assert backoff.is_due(now)
+        backoff.failed(now)
+        assert not backoff.is_due(now + pause - 0.1)
         now += pause
     me = GroupMember(UUID, "db1:3306", GroupState.ONLINE, is_primary=False)
     inside = a_replica(group=GroupView(UUID, members=(me,)))
-    backoff.tried(now)
+    backoff.failed(now)
     for later in (0.0, JOINED_SECONDS):
         backoff.note(inside, now + later)
     now += JOINED_SECONDS
-    backoff.tried(now)
-    assert backoff.is_over(now + JOIN_SECONDS)
+    backoff.failed(now)
+    assert backoff.is_due(now + JOIN_SECONDS)
+
+
+def test_a_stopwatch_counts_only_the_time_without_a_break() -> None:
+    watch = Stopwatch()
+    truths = (True, True, False, True, True, True)
+    assert [watch.note(is_true, float(now)) for now, is_true in enumerate(truths)] == [0, 1, 0, 0, 1, 2]
+    assert (watch.note(True, 6.0, anew=True), watch.seconds(9.0)) == (0, 3)
+    watch.stop()
+    assert watch.seconds(10.0) == 0
