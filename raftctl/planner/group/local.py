@@ -17,33 +17,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
-from raftctl.planner.local.actions import (
-    Action,
-    BecomePrimary,
-    ChangeGroupMode,
-    ChangeGroupSettings,
-    DisableOfflineMode,
-    EnableWrites,
-    EndTransactions,
-    Fence,
-    FlushPendingAcks,
-    ForceGroup,
-    ForgetSource,
-    FoundGroup,
-    FreeAccounts,
-    FreeApplier,
-    FreeWriters,
-    HoldWrites,
-    JoinGroup,
-    KeepAccounts,
-    KeepSettings,
-    LeaveGroup,
-    LockAccounts,
-    Rebuild,
-    StopReceiver,
-    UnlockAccounts,
-    UseGroupAccount,
-)
+from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
@@ -69,9 +43,9 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if state.phase is Phase.UNINITIALIZED:
         return LocalPlan(note="knows no cluster yet")
     plan = _decide(state, me, seen, context)
-    if LeaveGroup(kill=True) not in plan.actions and _must_free_applier(state, me, seen, context):
+    if do.LeaveGroup(kill=True) not in plan.actions and _must_free_applier(state, me, seen, context):
         # First, because account changes, STOP GROUP_REPLICATION and a change of primary all wait for the applier.
-        return msgspec.structs.replace(plan, actions=(FreeApplier(), *plan.actions))
+        return msgspec.structs.replace(plan, actions=(do.FreeApplier(), *plan.actions))
     return plan
 
 
@@ -80,13 +54,13 @@ def _decide(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if group.is_foreign:
         return _foreign(state, me, seen, context)
     if context.plugin_hangs and state.phase is Phase.STEADY and group.state is not GroupState.ONLINE:
-        return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld: START or STOP GROUP_REPLICATION hangs")
+        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld: START or STOP GROUP_REPLICATION hangs")
     if not _is_in_group_by_role(state, me) and group.state is GroupState.OFFLINE:
         return semi_sync.decide_local(state, me, seen, context)  # an async member replicates from the primary
     if group.state is GroupState.ERROR:
         # MySQL becomes read-only only after clients release their table locks, so end these sessions.
-        free = () if seen.is_read_only else (FreeWriters(),)
-        return LocalPlan((*free, LeaveGroup()), note=_because("leaves the group after an error", context))
+        free = () if seen.is_read_only else (do.FreeWriters(),)
+        return LocalPlan((*free, do.LeaveGroup()), note=_because("leaves the group after an error", context))
     if group.state in (GroupState.ONLINE, GroupState.RECOVERING):
         return _inside(state, me, seen, context)
     return _outside(state, me, seen, context)
@@ -115,10 +89,10 @@ def _foreign(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     if not context.confirmed:
         return LocalPlan(note="is in an unknown group, and waits for the controllers' quorum")
     if not seen.is_read_only:
-        return LocalPlan((Fence(SECOND_GROUP),), note=f"becomes read-only: {SECOND_GROUP}")
+        return LocalPlan((do.Fence(SECOND_GROUP),), note=f"becomes read-only: {SECOND_GROUP}")
     if group.members or group.foreign_gtids is None:
         is_blocked = 2 * group.reachable <= len(group.members) and bool(group.members)
-        return LocalPlan((LeaveGroup(kill=is_blocked),), note=f"leaves its group: {SECOND_GROUP}")
+        return LocalPlan((do.LeaveGroup(kill=is_blocked),), note=f"leaves its group: {SECOND_GROUP}")
     return msgspec.structs.replace(_outside(state, me, seen, context), errant=group.foreign_gtids)
 
 
@@ -133,7 +107,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return plan
     steps_down = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
     is_short = lacks_members(state, group)
-    hold = (HoldWrites(),) if is_short and group.is_primary and not seen.is_read_only else ()
+    hold = (do.HoldWrites(),) if is_short and group.is_primary and not seen.is_read_only else ()
     # MySQL does not change the primary while a member is unreachable, so no client is in its way then.
     if (steps_down and group.reachable == len(group.members)) or is_closing(seen):
         plan = _step_down(seen, context)
@@ -142,13 +116,13 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan(hold, note=_too_few(state, group))
     is_due = context.writes_held or (context.stays_closed and state.is_failover_automatic)
     if is_due and not is_short and state.phase is Phase.STEADY:
-        return LocalPlan((EnableWrites(0),), note="accepts writes again")
+        return LocalPlan((do.EnableWrites(0),), note="accepts writes again")
     actions = _keep_locks(state, me, seen, context)
     if state.phase is Phase.SWITCHOVER and state.target == me and not group.is_primary:
-        actions += (BecomePrimary(),)
+        actions += (do.BecomePrimary(),)
     if group.state is GroupState.RECOVERING:
         if _lasting_error(seen, context):
-            return LocalPlan((LeaveGroup(),), note="leaves the group: its data differ from the group's data")
+            return LocalPlan((do.LeaveGroup(),), note="leaves the group: its data differ from the group's data")
         return LocalPlan(actions, note=_because("catches up with the group", context))
     note = _too_few(state, group) if is_short and group.is_primary else ""
     return LocalPlan(actions + _keep_online_member(state, me, seen, context), note=note)
@@ -159,20 +133,20 @@ def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context
     group = view_of(seen)
     if me in state.locked or not _is_in_group_by_role(state, me):
         # In a busy group of two, leaving may cost the other member its majority. That member founds the group again.
-        return LocalPlan((LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
+        return LocalPlan((do.LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
     # A new primary that is stuck in its backlog gives way only if the others keep their majority.
     may_end = context.writes_held or not seen.read_only or group.reachable > 2
     if _has_stalled(context) and may_end and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
-        return LocalPlan((LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
+        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
     # Leaving while another member is unreachable might cost the group its majority.
     if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
-        return LocalPlan((LeaveGroup(),), note="leaves the group")
+        return LocalPlan((do.LeaveGroup(),), note="leaves the group")
     if state.phase is Phase.SWITCHOVER and state.previous_primary == me and context.disk_stalled:
         # With a stalled disk, mysqld can neither commit nor become read-only.
-        return LocalPlan((LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
+        return LocalPlan((do.LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
     return None
 
 
@@ -194,9 +168,9 @@ def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     group, seconds = view_of(seen), context.switchover_seconds
     # An administrator's statement has survived offline_mode. A group of two would lose its majority by a kill.
     if seconds >= END_MYSQLD_SECONDS and seen.offline_mode and group.schema_change and group.reachable > 2:
-        return LocalPlan((LeaveGroup(kill=True),), note=f"all writes wait for a change of {group.schema_change}")
-    ends = (EndTransactions(),) if seconds >= END_CLIENTS_SECONDS else ()
-    return LocalPlan((*ends, FreeWriters()), note="gives up the primary role")
+        return LocalPlan((do.LeaveGroup(kill=True),), note=f"all writes wait for a change of {group.schema_change}")
+    ends = (do.EndTransactions(),) if seconds >= END_CLIENTS_SECONDS else ()
+    return LocalPlan((*ends, do.FreeWriters()), note="gives up the primary role")
 
 
 def _too_few(state: ClusterState, group: GroupView) -> str:
@@ -206,40 +180,40 @@ def _too_few(state: ClusterState, group: GroupView) -> str:
 
 def _keep_online_member(
     state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext
-) -> tuple[Action, ...]:
+) -> tuple[do.Action, ...]:
     """Keep the settings and accounts of a member that is ONLINE."""
     group = view_of(seen)
     actions = keep_settings(seen)
     if checks := check_accounts(state, context):
         actions += (*checks, _unlock(state))  # somebody may have locked one by hand
     if context.tests_commit:
-        actions += (FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
+        actions += (do.FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
     # A member can join only if the others log in there. No rehearsal sees the password that MySQL has stored for that.
     if not context.password_in_use or (checks and len(group.members) < len(state.sync_set)):
-        actions += (UseGroupAccount(),)
+        actions += (do.UseGroupAccount(),)
     is_avoided = (context.disk_stalled or context.is_hard_to_reach) and not group.is_primary
     if wrong := wrong_settings(state, me, group, is_avoided=is_avoided):
-        actions += (ChangeGroupSettings(wrong),)
+        actions += (do.ChangeGroupSettings(wrong),)
     actions += _change_mode(state, me, group)
     # MySQL may be about to make a new primary writable. In a group that is too small, clients must not be there then.
     may_open = group.is_primary and lacks_members(state, group) and not (context.writes_held or context.stays_closed)
     if seen.offline_mode and not may_open:
-        actions += (DisableOfflineMode(),)
+        actions += (do.DisableOfflineMode(),)
     is_secondary = state.phase is Phase.STEADY and state.primary != me and not group.is_primary
     if is_secondary and not (seen.super_read_only or context.was_super_read_only):
         # Somebody turned super_read_only off, or an account change was interrupted. Skip `state.primary`: in an
         # election, MySQL makes it read-only, and a SET of ours that times out would leave two writable primaries.
-        actions += (KeepSettings(("super_read_only = 0",), changed=("super_read_only",)),)
+        actions += (do.KeepSettings(("super_read_only = 0",), changed=("super_read_only",)),)
     return actions + keep_next_start(seen)
 
 
-def _change_mode(state: ClusterState, me: str, group: GroupView) -> tuple[Action, ...]:
+def _change_mode(state: ClusterState, me: str, group: GroupView) -> tuple[do.Action, ...]:
     """Let the primary change single_primary_mode, once all members are ONLINE."""
     mode = single_primary_mode(state)
     is_due = group.settings.get("single_primary_mode", mode) != mode
     is_possible = state.phase is Phase.STEADY and state.primary == me and group.is_primary and not group.schema_change
     if is_due and is_possible and all(member.state is GroupState.ONLINE for member in group.members):
-        return (ChangeGroupMode(state.settings.group_single_primary_mode),)
+        return (do.ChangeGroupMode(state.settings.group_single_primary_mode),)
     return ()
 
 
@@ -260,9 +234,9 @@ def _is_to_stay_out(state: ClusterState, me: str) -> bool:
 def _without_majority(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     locks = _keep_locks(state, me, seen, context)
     if _may_go_on_alone(state, me, seen):
-        return LocalPlan(locks or (ForceGroup(offline=needs_others(state, view_of(seen))),), note="goes on alone")
+        return LocalPlan(locks or (do.ForceGroup(offline=needs_others(state, view_of(seen))),), note="goes on alone")
     if state.phase is Phase.FAILOVER:
-        return LocalPlan((LeaveGroup(kill=True),), note="leaves a group that has lost its majority")
+        return LocalPlan((do.LeaveGroup(kill=True),), note="leaves a group that has lost its majority")
     return LocalPlan(locks, note="its group has lost the majority: writes wait")
 
 
@@ -275,27 +249,27 @@ def _may_go_on_alone(state: ClusterState, me: str, seen: MySQLObservation) -> bo
     return state.failover_cause == Cause.LAST_OF_TWO and state.target == me and len(others) == 1
 
 
-def _keep_locks(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+def _keep_locks(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Create the replication accounts, and lock the accounts of the members in `state.locked`.
 
     One server with unlocked accounts would let those members into the group. So each server locks them
     before joining. A member never locks its own account, because mysqld needs it to connect to itself."""
     others = tuple(m for m in state.locked if m != me)
-    actions: tuple[Action, ...] = ()
+    actions: tuple[do.Action, ...] = ()
     if context.proofs.accounts != state.accounts:
-        actions += (KeepAccounts(state.accounts, with_accounts(state), others),)
+        actions += (do.KeepAccounts(state.accounts, with_accounts(state), others),)
     if context.proofs.locked != others:
-        actions += (LockAccounts(others),)
+        actions += (do.LockAccounts(others),)
     # Writes wait for this member, so end backups that block account statements. A late ForceGroup takes a minute.
     if actions and _writes_wait_for(state, me, view_of(seen)) and (context.held_up or state.phase is Phase.FAILOVER):
-        return (FreeAccounts(), *actions)
+        return (do.FreeAccounts(), *actions)
     # A member that this server refuses is ONLINE as long as a third one passes their messages on. When that one fails,
     # these two have no majority. So an unlock does not wait for a backup, but a lock does.
     return (_unlock(state), *actions) if actions and context.held_up else actions
 
 
-def _unlock(state: ClusterState) -> UnlockAccounts:
-    return UnlockAccounts(tuple(m for m in state.data_members if m not in state.locked))
+def _unlock(state: ClusterState) -> do.UnlockAccounts:
+    return do.UnlockAccounts(tuple(m for m in state.data_members if m not in state.locked))
 
 
 # --- outside ----------------------------------------------------------------------------------------
@@ -303,15 +277,15 @@ def _unlock(state: ClusterState) -> UnlockAccounts:
 
 def _outside(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     if not seen.is_read_only:
-        return LocalPlan((Fence("it is in no group"),), note="becomes read-only")
+        return LocalPlan((do.Fence("it is in no group"),), note="becomes read-only")
     if state.phase is Phase.FAILOVER:
         proven = context.proofs.stopped_epoch == state.epoch
-        return LocalPlan(() if proven else (LeaveGroup(),), note="has left the group because of a failover")
+        return LocalPlan(() if proven else (do.LeaveGroup(),), note="has left the group because of a failover")
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     if me in state.locked:
         proven = context.proofs.stopped_epoch == state.epoch
-        return LocalPlan(() if proven else (LeaveGroup(),), note="waits to be admitted to the group")
+        return LocalPlan(() if proven else (do.LeaveGroup(),), note="waits to be admitted to the group")
     if state.primary == me:
         return _found(state, me, seen, context)
     if not state.primary:
@@ -328,14 +302,14 @@ def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalC
         return LocalPlan(note="does not bootstrap the group, because this member's data may be incomplete")
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
-    found = FoundGroup(offline=needs_others(state, view_of(seen)))
+    found = do.FoundGroup(offline=needs_others(state, view_of(seen)))
     return LocalPlan(_keep_locks(state, me, seen, context) or (found,), note=_because("bootstraps the group", context))
 
 
 def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
     """Leave the group permanently. Then check that the remaining group can still commit."""
     if context.proofs.stopped_epoch != state.epoch:
-        return LocalPlan((LeaveGroup(),), note="has left the group")
+        return LocalPlan((do.LeaveGroup(),), note="has left the group")
     # The primary answers only if the group can commit. A group that still works has lost no acknowledged write.
     if context.proofs.primary_executed is None:
         return compare_with(state.primary)
@@ -348,12 +322,12 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     if group.is_foreign and not (context.incomplete or context.unverified):
         return rebuild_from(primary, SECOND_GROUP)
     if context.incomplete or state.rebuilds.get(me) == seen.server_uuid:
-        return LocalPlan((Rebuild(primary, INCOMPLETE if context.incomplete else "requested"),))
+        return LocalPlan((do.Rebuild(primary, INCOMPLETE if context.incomplete else "requested"),))
     if context.unverified:
         return LocalPlan(note="checks the cloned data")
     if seen.receiver_runs:
         # Whatever it received after the primary's answer would look errant.
-        return LocalPlan((StopReceiver(),), note=f"leaves {seen.channel.source}")
+        return LocalPlan((do.StopReceiver(),), note=f"leaves {seen.channel.source}")
     if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
         return compare_with(primary)
     errant = seen.holds - (context.proofs.primary_executed | state.required_gtids)
@@ -372,8 +346,8 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
             return LocalPlan(note=f"is rebuilt again after a pause, because {why}")
         return rebuild_from(primary, why)
     if seen.channel is not None:  # the channel is left from the time when this was an async member
-        return LocalPlan((ForgetSource(),), note="applies what it has received, then joins the group")
-    join = (JoinGroup(),) if context.may_join else ()
+        return LocalPlan((do.ForgetSource(),), note="applies what it has received, then joins the group")
+    join = (do.JoinGroup(),) if context.may_join else ()
     return LocalPlan(_keep_locks(state, me, seen, context) or join, note=_because("joins the group", context))
 
 

@@ -16,7 +16,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.local import is_closing
-from raftctl.planner.local.actions import Action, ForceGroup, FoundGroup, HoldWrites, JoinGroup, LeaveGroup
+from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import HANGING_SECONDS, Stopwatch
 from raftctl.planner.plans import LocalContext
 
@@ -135,26 +135,26 @@ class GroupMemory:
         """Double the time for each kill, after the first, that has not helped."""
         return doubled(seconds, self._kills - 1, most=256 * seconds)
 
-    def done(self, action: Action) -> None:
-        if isinstance(action, HoldWrites):
+    def done(self, action: do.Action) -> None:
+        if isinstance(action, do.HoldWrites):
             self._writes.is_held = True  # the members may be back before the next observation
-        if isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
+        if isinstance(action, do.LeaveGroup | do.JoinGroup | do.FoundGroup):
             self._plugin_hangs.stop()
-        if isinstance(action, LeaveGroup) and action.kill:
+        if isinstance(action, do.LeaveGroup) and action.kill:
             self._kills += 1
             self.mysqld_starts()
 
-    def failed(self, action: Action, error: str, code: int) -> None:
-        if isinstance(action, LeaveGroup | JoinGroup | FoundGroup):
-            self.error, self._stop_hangs = error, isinstance(action, LeaveGroup)
+    def failed(self, action: do.Action, error: str, code: int) -> None:
+        if isinstance(action, do.LeaveGroup | do.JoinGroup | do.FoundGroup):
+            self.error, self._stop_hangs = error, isinstance(action, do.LeaveGroup)
             self._plugin_hangs.note(self._stop_hangs or code == _STILL_RUNS, self._observed_at)
 
 
-def why_to_end(running: Action | None, state: ClusterState) -> str | None:
+def why_to_end(running: do.Action | None, state: ClusterState) -> str | None:
     """Return why to kill mysqld in the failover that has just begun, None to let `running` finish."""
-    if isinstance(running, (FoundGroup, JoinGroup)):
+    if isinstance(running, (do.FoundGroup, do.JoinGroup)):
         return "its group is lost, and START GROUP_REPLICATION would block for a minute"
     # Then every member must report, and the next plan would kill this one, too.
-    if isinstance(running, ForceGroup) and state.failover_cause == Cause.GROUP_LOST:
+    if isinstance(running, do.ForceGroup) and state.failover_cause == Cause.GROUP_LOST:
         return "the lost member has returned, and group_replication_force_members would block for a minute"
     return None

@@ -18,7 +18,7 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.local.actions import AskPrimary, CommitEmpty, JoinGroup, StartReceiver
+from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
 
 Reports = Mapping[str, MemberReport]  # the latest of each other member
@@ -130,14 +130,14 @@ def amend(
     taken = seen.gtid_owned | seen.gtid_reserved  # an earlier commit still waits, or a DBA has set gtid_next
     if not lacking or not context.confirmed or lacking & taken:
         return plan
-    if any(isinstance(action, StartReceiver | JoinGroup) for action in plan.actions):
-        return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking), *plan.actions))
+    if any(isinstance(action, do.StartReceiver | do.JoinGroup) for action in plan.actions):
+        return msgspec.structs.replace(plan, actions=(do.CommitEmpty(lacking), *plan.actions))
     is_acknowledged = seen.semi_sync.can_commit(state.source_acks) and not context.commits_stalled
     is_open = role is MySQLState.PRIMARY and state.phase is Phase.STEADY and seen.writable and not context.just_opened
     # A group that is too small waits for a member, which cannot join before this commit.
     is_held = context.writes_held and state.phase is Phase.STEADY and seen.group is not None and seen.group.has_majority
     if ((is_open and is_acknowledged and not _takes_skip_for_ack(seen)) or is_held) and not plan.actions:
-        return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking, as_primary=True),))
+        return msgspec.structs.replace(plan, actions=(do.CommitEmpty(lacking, as_primary=True),))
     return plan
 
 
@@ -156,6 +156,6 @@ def _instead_of_rebuild(plan: LocalPlan, state: ClusterState, found: Findings) -
         return LocalPlan(note=note, errant=doubtful) if doubtful <= found.unexamined else None
     # A MySQL group refuses a member that has more transactions than the group.
     if plan.errant <= found.on_primary:
-        return LocalPlan((AskPrimary(state.primary),), note=f"compares its transactions with {state.primary} again")
+        return LocalPlan((do.AskPrimary(state.primary),), note=f"compares its transactions with {state.primary} again")
     note = f"waits for {state.primary} to commit empty transactions for {plan.errant}"
     return None if found.overdue else LocalPlan(note=note)

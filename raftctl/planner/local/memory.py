@@ -29,21 +29,7 @@ from raftctl.planner import rehearsal
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicated
-from raftctl.planner.local.actions import (
-    GOALS,
-    Action,
-    CaughtUp,
-    CheckAccounts,
-    EnableWrites,
-    Fence,
-    FlushPendingAcks,
-    FreeGTIDs,
-    JoinGroup,
-    LeaveGroup,
-    Rebuild,
-    RepairAccounts,
-    StartApplier,
-)
+from raftctl.planner.local import actions as do
 from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_leader
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
@@ -137,7 +123,7 @@ class Memory:
         self._has_caught_up = False  # since the last probe
         self._epoch_at = now
         self._opened_at = float("-inf")
-        self._begun_at: dict[type[Action], float] = {CheckAccounts: now}
+        self._begun_at: dict[type[do.Action], float] = {do.CheckAccounts: now}
         self.high_water = HighWater(held)
         self.went_backwards = ""  # how, at the last probe
         self.moved_at = now  # when something last moved on this mysqld
@@ -147,7 +133,7 @@ class Memory:
         self._replaces_relay_log = False
         self._pace = Pace()
         self._backoff = ActionBackoff()
-        self._planned: tuple[Action, ...] = ()
+        self._planned: tuple[do.Action, ...] = ()
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
         self._applier = stalled_applier()
@@ -218,7 +204,7 @@ class Memory:
         applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
         is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
         if is_blocked and not any(map(closes, plan.actions)):
-            plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
+            plan = msgspec.structs.replace(plan, actions=(do.FreeGTIDs(), *plan.actions))
         return self._with_repair(state, plan, known, now)
 
     def _with_own_findings(
@@ -247,7 +233,11 @@ class Memory:
         return known
 
     def _with_repair(self, state: ClusterState, plan: LocalPlan, known: Circumstances, now: float) -> LocalPlan:
-        if not known.confirmed or self._since(RepairAccounts, now) < REPAIR_SECONDS or any(map(closes, plan.actions)):
+        if (
+            not known.confirmed
+            or self._since(do.RepairAccounts, now) < REPAIR_SECONDS
+            or any(map(closes, plan.actions))
+        ):
             return plan
         repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
         if repair is None or not self._backoff.is_due(repair, now, is_urgent=False):
@@ -268,7 +258,7 @@ class Memory:
             self.moved_at = now
         self._visited.add(position)
 
-    def _end_unresponsive(self, state: ClusterState, known: Circumstances) -> tuple[Action, ...]:
+    def _end_unresponsive(self, state: ClusterState, known: Circumstances) -> tuple[do.Action, ...]:
         """Return the action that stops an unresponsive local mysqld, or () to keep waiting.
 
         With semi-sync, the action fences mysqld. With Group Replication, it kills mysqld, which then restarts."""
@@ -280,9 +270,11 @@ class Memory:
             replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
             has_successor = state.is_failover_automatic and can_commit(state, replicas)
             is_failed = self._me == state.primary and (has_successor or hangs)
-            return (Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
+            return (
+                (do.Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
+            )
         must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)
-        return (LeaveGroup(kill=True),) if known.confirmed and must_end else ()
+        return (do.LeaveGroup(kill=True),) if known.confirmed and must_end else ()
 
     def _context(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
@@ -295,7 +287,7 @@ class Memory:
             proofs=self.proofs.in_epoch(state.epoch),
             commits_stalled=self._commits.is_due(now),
             stall=known.stall,
-            tests_commit=known.commit_is_slow and self._since(FlushPendingAcks, now) >= TEST_SECONDS,
+            tests_commit=known.commit_is_slow and self._since(do.FlushPendingAcks, now) >= TEST_SECONDS,
             replica_connected=self._commits.replica_connected,
             outside_acks=self.outside_acks.extra,
             outsiders_in_the_way=self.outside_acks.in_the_way,
@@ -305,7 +297,7 @@ class Memory:
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,
             may_join=self._join_backoff.is_due(now),
-            accounts_due=self._since(CheckAccounts, now) >= ACCOUNTS_SECONDS,
+            accounts_due=self._since(do.CheckAccounts, now) >= ACCOUNTS_SECONDS,
             incomplete=known.incomplete,
             unverified=known.unverified,
             errant=known.errant | known.findings.harmless,
@@ -401,7 +393,9 @@ class Memory:
         return unreplicated(state, self._me, seen, known.reports) - known.findings.harmless
 
     def _error(self, plan: LocalPlan) -> str:
-        waits = any(isinstance(action, Rebuild) for action in plan.actions)  # a failed rebuild may wait for an operator
+        waits = any(
+            isinstance(action, do.Rebuild) for action in plan.actions
+        )  # a failed rebuild may wait for an operator
         return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if waits else "")
 
     def rest_seconds(self, state: ClusterState, now: float) -> float:
@@ -430,11 +424,11 @@ class Memory:
 
     # --- acting ----------------------------------------------------------------------------------------
 
-    def is_due(self, action: Action, state: ClusterState, now: float) -> bool:
+    def is_due(self, action: do.Action, state: ClusterState, now: float) -> bool:
         """Whether `action` may start now. If not, it has repeated without progress, and the rest of its plan waits."""
         mysql = self.report.mysql
         seen = mysql.observation if mysql and mysql.state is not MySQLState.UNRESPONSIVE else None
-        if isinstance(action, Fence) and (seen is None or not seen.is_read_only):
+        if isinstance(action, do.Fence) and (seen is None or not seen.is_read_only):
             return True
         is_closed_primary = state.primary == self._me and not (seen and seen.writable)
         behind = self._planned[self._planned.index(action) + 1 :] if action in self._planned else ()
@@ -442,38 +436,38 @@ class Memory:
         is_urgent = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
         return self._backoff.is_due(action, now, is_urgent=is_urgent)
 
-    def _since(self, kind: type[Action], now: float) -> float:
+    def _since(self, kind: type[do.Action], now: float) -> float:
         return now - self._begun_at.get(kind, float("-inf"))
 
-    def begins(self, action: Action, now: float) -> None:
+    def begins(self, action: do.Action, now: float) -> None:
         """Record that `action` starts now."""
         self._backoff.begins(action, now)
         self.high_water.begins(action)
         self._begun_at[type(action)] = now
-        if isinstance(action, StartApplier):
+        if isinstance(action, do.StartApplier):
             self._applier_backoff.tried(now)
-        if isinstance(action, JoinGroup):
+        if isinstance(action, do.JoinGroup):
             self._join_backoff.failed(now)
-        if isinstance(action, EnableWrites):
+        if isinstance(action, do.EnableWrites):
             self._may_commit = True
 
-    def done(self, action: Action, epoch: int, now: float, answer: Answer = None) -> None:
+    def done(self, action: do.Action, epoch: int, now: float, answer: Answer = None) -> None:
         """Record that `action` succeeded. `epoch`: the value of `state.epoch` when it was planned."""
         self.failure, self._lock_wait = "", False
         self._backoff.ends(action, None)
         self.proofs = self.proofs.done(action, epoch, answer)
         self._group.done(action)
-        if isinstance(action, CaughtUp):
+        if isinstance(action, do.CaughtUp):
             self._has_caught_up = True
             self.high_water.caught_up()
-        if isinstance(action, FlushPendingAcks):
+        if isinstance(action, do.FlushPendingAcks):
             self._commits.acks_flushed(now)
-        if isinstance(action, EnableWrites):
+        if isinstance(action, do.EnableWrites):
             self._opened_at = now
 
-    def failed(self, action: Action, error: str, *, lock_wait: bool = False, code: int = 0) -> None:
+    def failed(self, action: do.Action, error: str, *, lock_wait: bool = False, code: int = 0) -> None:
         """Record that `action` failed. `lock_wait`: it timed out waiting for a lock. `code`: MySQL's error."""
-        self.failure, self._lock_wait = f"cannot {GOALS[type(action)]}: {error}", lock_wait
+        self.failure, self._lock_wait = f"cannot {do.GOALS[type(action)]}: {error}", lock_wait
         self._backoff.ends(action, self.failure)
         self.proofs = self.proofs.failed(action)
         self._group.failed(action, error, code)

@@ -11,25 +11,7 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.planner.local.actions import (
-    Action,
-    AskPrimary,
-    BecomeSource,
-    CheckAccounts,
-    DiscardRelayLog,
-    FoundGroup,
-    JoinGroup,
-    KeepAccounts,
-    LeaveGroup,
-    LockAccounts,
-    RepairAccounts,
-    SetAcknowledging,
-    StartApplier,
-    StartReceiver,
-    StopReceiver,
-    StopWriting,
-    UnlockAccounts,
-)
+from raftctl.planner.local import actions as do
 
 replace = msgspec.structs.replace
 
@@ -62,51 +44,51 @@ class Proofs(msgspec.Struct, frozen=True):
         """Forget the primary's GTIDs if they are from before `epoch`, the latest change of primary."""
         return self if epoch == self.asked_epoch else replace(self, asked_epoch=epoch, primary_executed=None)
 
-    def done(self, action: Action, epoch: int, answer: Answer = None) -> Proofs:
+    def done(self, action: do.Action, epoch: int, answer: Answer = None) -> Proofs:
         """Return what is known about mysqld after `action` has succeeded.
 
         `epoch` must be the epoch in which the action was planned, even if a newer one has begun."""
         match action:
-            case StopReceiver() | StopWriting() | LeaveGroup(kill=False):
+            case do.StopReceiver() | do.StopWriting() | do.LeaveGroup(kill=False):
                 return replace(self, stopped_epoch=epoch)
-            case StartReceiver():
+            case do.StartReceiver():
                 return replace(self, receiver_epoch=epoch)
-            case StartApplier() | SetAcknowledging(on=True):
+            case do.StartApplier() | do.SetAcknowledging(on=True):
                 return replace(self, start_failed=False)
-            case FoundGroup() | JoinGroup():
+            case do.FoundGroup() | do.JoinGroup():
                 return replace(self, stopped_epoch=0, primary_executed=None)
-            case AskPrimary():
+            case do.AskPrimary():
                 assert isinstance(answer, GTIDSet)
                 return replace(self, asked_epoch=epoch, primary_executed=answer, receiver_epoch=0)
-            case DiscardRelayLog():
+            case do.DiscardRelayLog():
                 return replace(self, relay_log_replaced=True, start_failed=False)
-            case LockAccounts(members):
+            case do.LockAccounts(members):
                 return replace(self, locked=members)
-            case KeepAccounts(member_list):
+            case do.KeepAccounts(member_list):
                 return replace(self, accounts=member_list, locked=None)  # verify again that the new accounts are locked
-            case RepairAccounts():
+            case do.RepairAccounts():
                 return replace(self, locked=None)
-            case CheckAccounts() if answer:
+            case do.CheckAccounts() if answer:
                 return replace(self, accounts=None)  # accounts are missing: KeepAccounts creates them again
-            case BecomeSource(acks):
+            case do.BecomeSource(acks):
                 return replace(self, source_acks=acks)
             case _:
                 return self
 
-    def failed(self, action: Action) -> Proofs:
+    def failed(self, action: do.Action) -> Proofs:
         """Return a copy that omits the facts that are uncertain after `action` has failed."""
         match action:
-            case LockAccounts() | KeepAccounts() | UnlockAccounts() | RepairAccounts():
+            case do.LockAccounts() | do.KeepAccounts() | do.UnlockAccounts() | do.RepairAccounts():
                 return replace(self, locked=None)
-            case BecomeSource():
+            case do.BecomeSource():
                 return replace(self, source_acks=None)
-            case FoundGroup() | JoinGroup():  # mysqld may still be joining
+            case do.FoundGroup() | do.JoinGroup():  # mysqld may still be joining
                 return replace(self, stopped_epoch=0, primary_executed=None)
-            case StartReceiver():  # the receiver may have started anyway, which makes `primary_executed` outdated
+            case do.StartReceiver():  # the receiver may have started anyway, which makes `primary_executed` outdated
                 return replace(self, primary_executed=None, start_failed=True)
-            case StartApplier() | SetAcknowledging(on=True):
+            case do.StartApplier() | do.SetAcknowledging(on=True):
                 return replace(self, start_failed=True)
-            case DiscardRelayLog():  # the next START REPLICA may succeed without it
+            case do.DiscardRelayLog():  # the next START REPLICA may succeed without it
                 return replace(self, start_failed=False)
             case _:
                 return self

@@ -10,16 +10,7 @@ from collections.abc import Iterable
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.local.actions import (
-    Action,
-    AskPrimary,
-    CaughtUp,
-    DiscardRelayLog,
-    StartApplier,
-    StopReceiver,
-    SyncRelayLog,
-    WaitApplied,
-)
+from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.housekeeping import free_applier
@@ -48,27 +39,27 @@ def why_forgotten(state: ClusterState, reports: Iterable[MemberReport]) -> list[
 # --- the replica --------------------------------------------------------------------------------------
 
 
-def keep_syncing(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+def keep_syncing(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Return the action that makes a replica that acknowledges follow `acknowledge_from`."""
     if state.settings.acknowledge_from == "memory":
-        return (SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
-    return sync_for_good(context) if seen.relay_log_synced else (SyncRelayLog(each_event=True),)
+        return (do.SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
+    return sync_for_good(context) if seen.relay_log_synced else (do.SyncRelayLog(each_event=True),)
 
 
-def sync_for_good(context: LocalContext) -> tuple[Action, ...]:
+def sync_for_good(context: LocalContext) -> tuple[do.Action, ...]:
     """Return the action after which a loss of power takes nothing from this member."""
-    return (SyncRelayLog(each_event=True),) if context.unsynced and not context.forgot else ()
+    return (do.SyncRelayLog(each_event=True),) if context.unsynced and not context.forgot else ()
 
 
 def secure_for_change(
     state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext
-) -> tuple[Action, ...]:
+) -> tuple[do.Action, ...]:
     """Return what keeps a replica's word valid if it loses power during a change of primary."""
     if state.phase is Phase.FAILOVER:
         return sync_for_good(context) if context.epoch_seconds >= FAILOVER_SECONDS else ()
     if me != state.target or not context.unsynced or seen.gtid_received <= seen.gtid_executed:
         return ()
-    return sync_for_good(context) if context.epoch_seconds >= SWITCHOVER_SECONDS else (WaitApplied(),)
+    return sync_for_good(context) if context.epoch_seconds >= SWITCHOVER_SECONDS else (do.WaitApplied(),)
 
 
 def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
@@ -80,19 +71,19 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
         return None
     channel, note = seen.channel, "replaces its relay log, because it may lack what it had received"
     if channel is not None and channel.receiver is not ReceiverState.OFF:
-        return LocalPlan((StopReceiver(),), note=note)
+        return LocalPlan((do.StopReceiver(),), note=note)
     if channel is not None and _can_apply_more(seen, channel, context):
-        start = () if channel.applier_running else (StartApplier(),)
+        start = () if channel.applier_running else (do.StartApplier(),)
         return LocalPlan(
-            (*start, *free_applier(context), WaitApplied()), note=f"applies received transactions, and {note}"
+            (*start, *free_applier(context), do.WaitApplied()), note=f"applies received transactions, and {note}"
         )
     held = context.proofs.primary_executed
     if held is None or context.proofs.receiver_epoch == state.epoch:
-        return LocalPlan((AskPrimary(state.primary),), note=note)
+        return LocalPlan((do.AskPrimary(state.primary),), note=note)
     if me in state.sync_set and not seen.gtid_received - seen.gtid_executed <= held:
         why = f"{me} has transactions that {state.primary} lost"
         return LocalPlan(note=why, needs_rebuild=why)
-    return LocalPlan((DiscardRelayLog(),), note=note)
+    return LocalPlan((do.DiscardRelayLog(),), note=note)
 
 
 def _can_apply_more(seen: MySQLObservation, channel: Channel, context: LocalContext) -> bool:
@@ -103,12 +94,12 @@ def _can_apply_more(seen: MySQLObservation, channel: Channel, context: LocalCont
     return not (context.held_up and channel.applier_running and not left & (seen.gtid_owned | seen.gtid_reserved))
 
 
-def catch_up(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+def catch_up(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Return the action that ends the forgetting, as soon as this member has all that it may have acknowledged."""
     if not (context.forgot and context.proofs.relay_log_replaced):
         return ()
     held = context.proofs.primary_executed
     if held is not None and held | state.required_gtids <= seen.holds:
-        return (CaughtUp(),)
+        return (do.CaughtUp(),)
     # Ask again now and then: the answer may name a commit that the primary has lost in a crash, unacknowledged.
-    return (AskPrimary(state.primary),) if held is None or context.accounts_due else ()
+    return (do.AskPrimary(state.primary),) if held is None or context.accounts_due else ()

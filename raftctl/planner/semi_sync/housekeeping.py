@@ -4,27 +4,20 @@ from __future__ import annotations
 
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.local.actions import (
-    Action,
-    AskPrimary,
-    CheckAccounts,
-    FreeApplier,
-    KeepAccounts,
-    KeepSettings,
-)
+from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
 
 
-def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[Action, ...]:
+def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[do.Action, ...]:
     """Return the action that restores MySQL settings which somebody has changed.
 
     `more` is extra text for the entry in `raftctl history`. It does not change what the action restores."""
     found = (*seen.changed_settings, *([more] if more else []))
     changed = tuple(setting.partition(" ")[0] for setting in seen.changed_settings)
-    return (KeepSettings(found, changed=changed),) if found else ()
+    return (do.KeepSettings(found, changed=changed),) if found else ()
 
 
-def keep_next_start(seen: MySQLObservation) -> tuple[Action, ...]:
+def keep_next_start(seen: MySQLObservation) -> tuple[do.Action, ...]:
     """Plan to remove SET PERSIST values that would be wrong after mysqld restarts.
 
     Put this action last in a plan, so that its failure does not block other actions.
@@ -32,31 +25,31 @@ def keep_next_start(seen: MySQLObservation) -> tuple[Action, ...]:
     if not seen.persisted_settings:
         return ()
     found = tuple(f"{name} was persisted" for name in seen.persisted_settings)
-    return (KeepSettings(found, persisted=seen.persisted_settings),)
+    return (do.KeepSettings(found, persisted=seen.persisted_settings),)
 
 
-def keep_accounts(state: ClusterState, context: LocalContext) -> tuple[Action, ...]:
+def keep_accounts(state: ClusterState, context: LocalContext) -> tuple[do.Action, ...]:
     if context.proofs.accounts == state.accounts:
         return ()
-    return (KeepAccounts(state.accounts, with_accounts(state), state.locked),)
+    return (do.KeepAccounts(state.accounts, with_accounts(state), state.locked),)
 
 
-def check_accounts(state: ClusterState, context: LocalContext) -> tuple[Action, ...]:
+def check_accounts(state: ClusterState, context: LocalContext) -> tuple[do.Action, ...]:
     if not context.accounts_due or context.proofs.accounts != state.accounts:
         return ()
-    return (CheckAccounts(with_accounts(state)),)
+    return (do.CheckAccounts(with_accounts(state)),)
 
 
 def with_accounts(state: ClusterState) -> tuple[tuple[str, str], ...]:
     return tuple((m.name, m.uid) for m in state.members.values() if m.mysql)
 
 
-def free_applier(context: LocalContext) -> tuple[Action, ...]:
+def free_applier(context: LocalContext) -> tuple[do.Action, ...]:
     """End client sessions that block the applier, if it makes no progress.
 
     One client loses its lock or its long query. That is better than letting all writes wait for the applier."""
-    return (FreeApplier(),) if context.held_up else ()
+    return (do.FreeApplier(),) if context.held_up else ()
 
 
 def compare_with(primary: str) -> LocalPlan:
-    return LocalPlan((AskPrimary(primary),), note=f"compares its transactions with {primary}")
+    return LocalPlan((do.AskPrimary(primary),), note=f"compares its transactions with {primary}")

@@ -9,28 +9,7 @@ import msgspec
 from raftctl.cluster.failsafe import Quorum, Terms
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.planner.local.actions import (
-    Action,
-    BecomeSource,
-    CaughtUp,
-    ClearDelay,
-    DisableOfflineMode,
-    DisconnectReaders,
-    EnableWrites,
-    EndQueries,
-    Fence,
-    FlushPendingAcks,
-    ForgetSource,
-    FreeAccounts,
-    FreeWriters,
-    LockAccounts,
-    RaiseAcks,
-    SetAcknowledging,
-    StartApplier,
-    StopReceiver,
-    StopWriting,
-    WaitApplied,
-)
+from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync.forgetting import sync_for_good
 from raftctl.planner.semi_sync.housekeeping import (
@@ -46,10 +25,10 @@ from raftctl.planner.semi_sync.replica import INCOMPLETE
 def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     acks = state.source_acks + context.outside_acks
     if context.outside_acks and state.source_acks <= seen.semi_sync.waits_for < acks:
-        return LocalPlan((RaiseAcks(acks),))
+        return LocalPlan((do.RaiseAcks(acks),))
     if context.lost:
         note = f"stays read-only: it has lost {context.lost.count()} transactions"
-        return LocalPlan((Fence("it has lost transactions"),) if seen.accepts_writes else (), note=note)
+        return LocalPlan((do.Fence("it has lost transactions"),) if seen.accepts_writes else (), note=note)
     if not context.confirmed:
         return LocalPlan(note="waits for a lease")
     if context.incomplete or context.unverified:  # only `raftctl force-members` promotes such a member (rule R10)
@@ -62,16 +41,16 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     if closing and not seen.writable:
         return msgspec.structs.replace(closing, actions=closing.actions + _opening(state, seen, context))
     if seen.donates and context.commits_stalled and seen.semi_sync.clients < state.source_acks:
-        return LocalPlan((Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
+        return LocalPlan((do.Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
     # End the waiting commits before a locked replica is rebuilt. It may have acknowledged one just before the lock,
     # and the rebuild would erase its copy.
     if context.commits_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
-        return LocalPlan((Fence("too few replicas are allowed to acknowledge the waiting commits"),))
+        return LocalPlan((do.Fence("too few replicas are allowed to acknowledge the waiting commits"),))
     if seen.read_only and context.commits_stalled and seen.semi_sync.wait_sessions:
         # An administrator wrote during an account change. This commit blocks the changes that let replicas in.
         if seen.semi_sync.clients < state.source_acks:
-            return LocalPlan((Fence("a commit on the read-only primary waits for replicas that cannot connect"),))
-        return LocalPlan((FlushPendingAcks(),), note="releases a waiting commit")
+            return LocalPlan((do.Fence("a commit on the read-only primary waits for replicas that cannot connect"),))
+        return LocalPlan((do.FlushPendingAcks(),), note="releases a waiting commit")
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
     kept = check_accounts(state, context) + keep_next_start(seen) if seen.writable else ()
     opening = _opening(state, seen, context) + _flush_acks(state, seen, context)
@@ -109,11 +88,11 @@ def _end_replication(state: ClusterState, seen: MySQLObservation, context: Local
     ended = channel is None or channel.receiver is ReceiverState.OFF or _source_is_quiet(state, channel)
     if channel is None or (ended and not left):
         return None
-    stop: tuple[Action, ...] = () if ended else (StopReceiver(),)
-    start: tuple[Action, ...] = () if channel.applier_running else (StartApplier(),)
+    stop: tuple[do.Action, ...] = () if ended else (do.StopReceiver(),)
+    start: tuple[do.Action, ...] = () if channel.applier_running else (do.StartApplier(),)
     if left and seen.by_hand.delay_seconds:
-        start = (ClearDelay(seen.by_hand.delay_seconds),)
-    actions = (*stop, *start, *free_applier(context), WaitApplied())
+        start = (do.ClearDelay(seen.by_hand.delay_seconds),)
+    actions = (*stop, *start, *free_applier(context), do.WaitApplied())
     return LocalPlan(actions, note=f"applies {left} received transactions" if left else "stops receiving")
 
 
@@ -126,7 +105,7 @@ def _source_is_quiet(state: ClusterState, channel: Channel) -> bool:
     return proven and previous is not None and channel.source == previous.mysql
 
 
-def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Return the actions that enable writes.
 
     The order matters: turn semi-sync on and lock the accounts in `state.locked` before the first write."""
@@ -134,23 +113,23 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
     # Turning semi-sync off can hold up the probe, and the new connection has no proofs.
     expected = state.required_acks if context.proofs.source_acks is None else context.proofs.source_acks
     fewer = f"commits waited for {waits} acknowledgements" if waits < expected else ""
-    actions: list[Action] = [*keep_settings(seen, fewer if seen.writable else "")]
+    actions: list[do.Action] = [*keep_settings(seen, fewer if seen.writable else "")]
     acks = state.source_acks + context.outside_acks
     if not waits == context.proofs.source_acks == acks:
-        actions.append(BecomeSource(acks))
+        actions.append(do.BecomeSource(acks))
     if context.held_up and (not seen.writable or context.proofs.locked != state.locked):
-        actions.append(FreeAccounts())
+        actions.append(do.FreeAccounts())
     actions += keep_accounts(state, context)
     if context.proofs.locked != state.locked:
-        actions.append(LockAccounts(state.locked))
+        actions.append(do.LockAccounts(state.locked))
     if seen.offline_mode:
-        actions.append(DisableOfflineMode())
+        actions.append(do.DisableOfflineMode())
     if (seen.read_only or seen.super_read_only) and _may_open(state, seen):
-        actions.append(EnableWrites(acks))
+        actions.append(do.EnableWrites(acks))
     return tuple(actions)
 
 
-def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Clean up a new primary: remove its replication channel, its semi-sync replica setting and its mark (R13).
 
     The cleanup keeps the disk busy and would delay the first write. So it waits until the first write is acknowledged.
@@ -159,12 +138,12 @@ def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: L
     first_write = is_expected and seen.gtid_executed <= state.required_gtids
     if state.phase is not Phase.STEADY or not seen.writable or first_write:
         return ()
-    forget = (ForgetSource(),) if seen.channel is not None else ()
-    silence = (SetAcknowledging(on=False),) if seen.semi_sync.replica_enabled else ()
-    return (*forget, *silence, *((CaughtUp(),) if context.forgot else sync_for_good(context)))
+    forget = (do.ForgetSource(),) if seen.channel is not None else ()
+    silence = (do.SetAcknowledging(on=False),) if seen.semi_sync.replica_enabled else ()
+    return (*forget, *silence, *((do.CaughtUp(),) if context.forgot else sync_for_good(context)))
 
 
-def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[Action, ...]:
+def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Unblock writes that still wait, although enough replicas are connected.
 
     After a replica connects, MySQL can overlook its acknowledgements for up to a second.
@@ -173,8 +152,8 @@ def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalConte
     is_demoted = state.phase is Phase.SWITCHOVER and seen.semi_sync.wait_sessions > 0  # FLUSH works if read-only
     able = (seen.writable or is_demoted) and seen.semi_sync.clients >= state.source_acks
     is_due = context.commits_stalled or context.replica_connected or (context.tests_commit and seen.writable)
-    flush = (FlushPendingAcks(),) if able and is_due else ()
-    return (DisconnectReaders(context.outsiders_in_the_way), *flush) if context.outsiders_in_the_way else flush
+    flush = (do.FlushPendingAcks(),) if able and is_due else ()
+    return (do.DisconnectReaders(context.outsiders_in_the_way), *flush) if context.outsiders_in_the_way else flush
 
 
 def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -183,14 +162,16 @@ def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalCon
         if context.proofs.stopped_epoch == state.epoch:
             return LocalPlan(note=f"fenced for epoch {state.epoch}")
         # No writes are possible until this is done, so end long queries instead of waiting for them.
-        end: tuple[Action, ...] = (FreeWriters(), EndQueries()) if context.held_up else ()
-        return LocalPlan((*end, StopWriting()), note=f"fenced for epoch {state.epoch}")
+        end: tuple[do.Action, ...] = (do.FreeWriters(), do.EndQueries()) if context.held_up else ()
+        return LocalPlan((*end, do.StopWriting()), note=f"fenced for epoch {state.epoch}")
     if state.phase is Phase.SWITCHOVER:
-        free: tuple[Action, ...] = (FreeWriters(),) if context.held_up else ()
+        free: tuple[do.Action, ...] = (do.FreeWriters(),) if context.held_up else ()
         acks = state.source_acks + context.outside_acks  # the last commits must not wait for an outsider that has left
-        fewer = (BecomeSource(acks),) if context.confirmed and 0 < acks < seen.semi_sync.waits_for else ()
-        return LocalPlan((*fewer, *_flush_acks(state, seen, context), *free, StopWriting()), note="finishes its writes")
-    return LocalPlan((Fence(f"epoch {state.epoch} begins"),), note="is being fenced")
+        fewer = (do.BecomeSource(acks),) if context.confirmed and 0 < acks < seen.semi_sync.waits_for else ()
+        return LocalPlan(
+            (*fewer, *_flush_acks(state, seen, context), *free, do.StopWriting()), note="finishes its writes"
+        )
+    return LocalPlan((do.Fence(f"epoch {state.epoch} begins"),), note="is being fenced")
 
 
 def proven_acks(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int | None:

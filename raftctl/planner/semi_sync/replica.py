@@ -8,24 +8,7 @@ from raftctl.cluster.commands import Cause
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.planner.local.actions import (
-    Action,
-    ClearDelay,
-    DisableOfflineMode,
-    DiscardRelayLog,
-    Fence,
-    ForgetSource,
-    KeepSettings,
-    PointTo,
-    Rebuild,
-    SetAcknowledging,
-    SourceOff,
-    StartApplier,
-    StartReceiver,
-    StopReceiver,
-    SyncRelayLog,
-    WaitApplied,
-)
+from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync.forgetting import (
     catch_up,
@@ -58,14 +41,14 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
 
     In a failover it stops receiving, so that it cannot acknowledge (rule R3). In a switchover it keeps receiving."""
     if seen.accepts_writes:
-        return LocalPlan((Fence("writable without being the primary"),), note="is being fenced")
+        return LocalPlan((do.Fence("writable without being the primary"),), note="is being fenced")
     if state.phase is Phase.SWITCHOVER:
         return LocalPlan(secure_for_change(state, me, seen, context), note=f"waits for {state.target} to take over")
-    actions: tuple[Action, ...] = ()
+    actions: tuple[do.Action, ...] = ()
     if seen.receiver_runs or context.proofs.stopped_epoch != state.epoch:
-        actions += (StopReceiver(),)
+        actions += (do.StopReceiver(),)
     if _can_apply(seen.channel, context) and not _may_stay_behind(state, me, seen.channel):
-        actions += (StartApplier(),)
+        actions += (do.StartApplier(),)
     return LocalPlan(actions + secure_for_change(state, me, seen, context), note=f"fenced for epoch {state.epoch}")
 
 
@@ -99,32 +82,32 @@ def _may_stay_behind(state: ClusterState, me: str, channel: Channel | None) -> b
 
 def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     if seen.writable or seen.semi_sync.wait_sessions:
-        return LocalPlan((Fence(f"{state.primary} is the primary"),), note="is being fenced")
+        return LocalPlan((do.Fence(f"{state.primary} is the primary"),), note="is being fenced")
     if not seen.is_read_only:
         return _become_read_only(state, seen, context)
     if seen.semi_sync.source_enabled:
-        return LocalPlan((SourceOff(),), note="stops waiting for acknowledgements")
+        return LocalPlan((do.SourceOff(),), note="stops waiting for acknowledgements")
     if kept := keep_settings(seen):
         return LocalPlan(kept)
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     acknowledging = me in state.sync_set and state.source_acks > 0 and not context.unfit
     if context.has_twin:  # its source would end the other member's connection, or it would skip transactions
-        return LocalPlan((StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
+        return LocalPlan((do.StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
     is_sound = not (context.incomplete or (context.lost and has_lost_its_data(state, me, seen)))
     if context.forgot and is_sound and (replacing := replace_relay_log(state, me, seen, context)):
         return replacing
     if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
-        plan = LocalPlan((SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
+        plan = LocalPlan((do.SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
         return _or_leave(state, me, seen, plan, context)
     syncing = keep_syncing(state, seen, context) if acknowledging else sync_for_good(context)
     if syncing and acknowledging and not seen.relay_log_synced:
         return LocalPlan(syncing)
     plan = _follow(state, me, seen, context)
-    if seen.channel is None or seen.channel.receiver is not ReceiverState.ON or StopReceiver() in plan.actions:
+    if seen.channel is None or seen.channel.receiver is not ReceiverState.ON or do.StopReceiver() in plan.actions:
         return plan  # what only makes it faster waits until it receives
     # The removal of the mark comes last, because a relay log that cannot be synced must not block its own repair.
-    first, last = ((), syncing) if SyncRelayLog(each_event=True) in syncing else (syncing, ())
+    first, last = ((), syncing) if do.SyncRelayLog(each_event=True) in syncing else (syncing, ())
     return msgspec.structs.replace(plan, actions=first + catch_up(state, seen, context) + plan.actions + last)
 
 
@@ -136,10 +119,10 @@ def _become_read_only(state: ClusterState, seen: MySQLObservation, context: Loca
     if seen.read_only and not seen.semi_sync.source_enabled and may_wait:
         # read_only still keeps applications from writing. Account changes turn super_read_only off for a moment,
         # and a fence would disconnect all clients.
-        on = KeepSettings(("super_read_only = 0",), changed=("super_read_only",))
+        on = do.KeepSettings(("super_read_only = 0",), changed=("super_read_only",))
         actions = () if context.was_super_read_only else (*free_applier(context), on)
         return LocalPlan(actions, note="becomes read-only")
-    return LocalPlan((Fence(f"{state.primary} is the primary"),), note="becomes read-only")
+    return LocalPlan((do.Fence(f"{state.primary} is the primary"),), note="becomes read-only")
 
 
 def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -190,11 +173,11 @@ def _discard_unreadable(
     if channel is None or channel.applier_running:
         return None
     if me not in state.sync_set and (channel.is_torn or _cannot_start(seen, context)):
-        step = DiscardRelayLog() if channel.receiver is ReceiverState.OFF else StopReceiver()
+        step = do.DiscardRelayLog() if channel.receiver is ReceiverState.OFF else do.StopReceiver()
         return LocalPlan((step,), note=UNREADABLE)
     if not channel.is_torn or (not points_to(state, me, channel) and seen.gtid_received <= seen.gtid_executed):
         return None  # a change of the source discards it
-    stop = () if channel.receiver is ReceiverState.OFF else (StopReceiver(),)
+    stop = () if channel.receiver is ReceiverState.OFF else (do.StopReceiver(),)
     return LocalPlan(stop, note=f"must leave the sync set: {UNREADABLE}", needs_rebuild=UNREADABLE)
 
 
@@ -231,7 +214,7 @@ def _change_login(state: ClusterState, me: str, seen: MySQLObservation, context:
     if not seen.channel.applier_running:
         return _receive(state, me, seen, context)
     source = state.source_of(me)
-    return LocalPlan((PointTo(source, keeps_relay_log=True), StartReceiver()), note=f"follows {source}")
+    return LocalPlan((do.PointTo(source, keeps_relay_log=True), do.StartReceiver()), note=f"follows {source}")
 
 
 def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
@@ -268,7 +251,7 @@ def _must_leave(why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa:
 
 def _stop_and_rebuild(state: ClusterState, me: str, seen: MySQLObservation, why: str) -> LocalPlan:
     if seen.receiver_runs:
-        return LocalPlan((StopReceiver(),), note="stops receiving transactions before the rebuild")
+        return LocalPlan((do.StopReceiver(),), note="stops receiving transactions before the rebuild")
     return _rebuild(state, me, why)
 
 
@@ -284,7 +267,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     - In a switchover, the member and its new source both got all their data from the old primary."""
     channel, primary, source = seen.channel, state.primary, state.source_of(me)
     if channel is not None and channel.receiver is not ReceiverState.OFF:
-        return LocalPlan((StopReceiver(),), note=f"leaves {channel.source}")
+        return LocalPlan((do.StopReceiver(),), note=f"leaves {channel.source}")
     if _may_stay_behind(state, me, channel) and not points_to(state, me, channel):
         return LocalPlan(note=f"its applier was stopped, so it follows {source} when the drain ends")
     # A drained member may have hours to apply, and the new primary may need its acknowledgements now.
@@ -292,14 +275,14 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     if keeps_backlog and (delayed := _repoint_delayed(state, me, seen, context)):
         return delayed
     if not seen.gtid_received <= seen.gtid_executed:
-        start: tuple[Action, ...] = (StartApplier(),) if _can_apply(channel, context) else ()
-        actions = (*start, *free_applier(context), WaitApplied())
+        start: tuple[do.Action, ...] = (do.StartApplier(),) if _can_apply(channel, context) else ()
+        actions = (*start, *free_applier(context), do.WaitApplied())
         return LocalPlan(actions, note="applies received transactions before it changes its source")
     known = state.required_gtids | context.errant
     if me in state.sync_set and me not in state.locked and (source != primary or seen.gtid_executed <= known):
-        return LocalPlan((PointTo(source), StartReceiver(), StartApplier()), note=f"follows {source}")
+        return LocalPlan((do.PointTo(source), do.StartReceiver(), do.StartApplier()), note=f"follows {source}")
     if points_to(state, me, channel) and context.password_in_use and not keeps_backlog:
-        return LocalPlan((ForgetSource(),), note=f"compares its transactions with {primary} again")
+        return LocalPlan((do.ForgetSource(),), note=f"compares its transactions with {primary} again")
     if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
         # This member may have received transactions that the primary did not have when it answered: ask again.
         return compare_with(primary)
@@ -318,7 +301,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         return LocalPlan(note=f"waits to be admitted by {primary}")
     # Beside an applier that catches up, each change of an account takes seconds.
     accounts = () if me in state.sync_set else keep_accounts(state, context)
-    return LocalPlan((PointTo(primary), StartReceiver(), *accounts, StartApplier()), note=f"follows {primary}")
+    return LocalPlan((do.PointTo(primary), do.StartReceiver(), *accounts, do.StartApplier()), note=f"follows {primary}")
 
 
 def _repoint_delayed(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
@@ -332,14 +315,14 @@ def _repoint_delayed(state: ClusterState, me: str, seen: MySQLObservation, conte
     if not seen.holds <= known and (held is None or context.proofs.receiver_epoch == state.epoch):
         return compare_with(primary)
     if not seen.holds <= known | (held or GTIDSet()) or channel.applier_error_code:
-        return None if me in state.sync_set else LocalPlan((DiscardRelayLog(),), note="discards its relay log")
+        return None if me in state.sync_set else LocalPlan((do.DiscardRelayLog(),), note="discards its relay log")
     if held is None and me not in state.sync_set:
         return compare_with(primary)
     if me in state.locked:
         return LocalPlan(note=f"waits to be admitted by {primary}")
     source = state.source_of(me)
-    start = () if channel.applier_running else (StartApplier(),)
-    return LocalPlan((*start, PointTo(source, keeps_relay_log=True), StartReceiver()), note=f"follows {source}")
+    start = () if channel.applier_running else (do.StartApplier(),)
+    return LocalPlan((*start, do.PointTo(source, keeps_relay_log=True), do.StartReceiver()), note=f"follows {source}")
 
 
 def _is_to_be_seeded(state: ClusterState, seen: MySQLObservation, primary_executed: GTIDSet) -> bool:
@@ -361,15 +344,15 @@ def _rebuild(state: ClusterState, me: str, why: str, *, errant: GTIDSet = GTIDSe
 
 
 def rebuild_from(donor: str, why: str, *, errant: GTIDSet = GTIDSet()) -> LocalPlan:  # noqa: B008 (frozen)
-    return LocalPlan((Rebuild(donor, why),), note=f"is rebuilt: {why}", errant=errant)
+    return LocalPlan((do.Rebuild(donor, why),), note=f"is rebuilt: {why}", errant=errant)
 
 
 def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     channel = seen.channel
     assert channel is not None
-    actions: list[Action] = []
+    actions: list[do.Action] = []
     if channel.receiver is not ReceiverState.OFF and me in state.locked and me not in state.sync_set:
-        actions.append(StopReceiver())  # the leader admits a locked-out member only if its receiver is stopped
+        actions.append(do.StopReceiver())  # the leader admits a locked-out member only if its receiver is stopped
     if channel.receiver is ReceiverState.OFF:
         if why := _why_never_served(state, me, channel):
             if me not in state.sync_set:
@@ -377,22 +360,22 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
             # The error may be from an earlier epoch of this primary, so retry once. Repeated tries would make the
             # leader believe that this member receives again.
             tried = me in state.locked or context.proofs.receiver_epoch == state.epoch
-            return msgspec.structs.replace(_must_leave(why), actions=() if tried else (StartReceiver(),))
+            return msgspec.structs.replace(_must_leave(why), actions=() if tried else (do.StartReceiver(),))
         if me in state.locked:
             return LocalPlan(note=f"waits to be admitted by {state.primary}")
-        actions.append(StartReceiver())
-    if state.paused is not None and _was_stopped(channel) and StopReceiver() not in actions:
+        actions.append(do.StartReceiver())
+    if state.paused is not None and _was_stopped(channel) and do.StopReceiver() not in actions:
         return LocalPlan(tuple(actions), note="its applier was stopped, and stays so until `raftctl resume`")
     note = channel.receiver_error or channel.applier_error
     is_data = state.members[me].role is MemberRole.DATA and me not in state.retiring
     if _is_left_alone(state, me, channel):
         note = note or "its applier was stopped, and stays so until the drain ends"
     elif seen.by_hand.delay_seconds and is_data and channel.receiver is not ReceiverState.OFF and not actions:
-        actions.append(ClearDelay(seen.by_hand.delay_seconds))
+        actions.append(do.ClearDelay(seen.by_hand.delay_seconds))
     elif _can_apply(channel, context):
-        actions.append(StartApplier())
+        actions.append(do.StartApplier())
     if seen.offline_mode:
-        actions.append(DisableOfflineMode())
+        actions.append(do.DisableOfflineMode())
     if not context.held_up:  # an account change would leave super_read_only off until the applier's statement ends
         actions += keep_accounts(state, context)
     actions += check_accounts(state, context) + keep_next_start(seen)
