@@ -6,7 +6,7 @@ import math
 from collections.abc import Collection
 
 from raftctl.cluster import vip
-from raftctl.cluster.state import ClusterState, Engine, Settings
+from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Settings
 from raftctl.errors import UsageError
 
 
@@ -52,13 +52,13 @@ def describe_storage(settings: Settings) -> str:
     return "replicas sync each event to disk before they acknowledge, which limits the write throughput"
 
 
-def are_valid_settings(settings: Settings, data_members: Collection[str], engine: Engine = Engine.SEMI_SYNC) -> bool:
+def are_valid_settings(settings: Settings, data_members: Collection[str], engine: Engine = DEFAULT_ENGINE) -> bool:
     """Whether the settings are valid for a cluster with these data members.
 
     Invalid settings must never enter the cluster state: every leader would fail on them, permanently."""
     if settings.durability_policy not in ("strict", "available"):
         return False
-    if settings.acknowledge_from != "disk" and (settings.acknowledge_from, engine) != ("memory", Engine.SEMI_SYNC):
+    if settings.acknowledge_from not in (("disk", "memory") if engine.traits.counts_acks else ("disk",)):
         return False
     if not vip.is_valid(settings.vip_address, settings.vip_interface):
         return False

@@ -8,7 +8,7 @@ least those that the current primary had when it was promoted. ARCHITECTURE.md e
 from __future__ import annotations
 
 import enum
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -26,9 +26,34 @@ class MemberRole(enum.StrEnum):
     ASYNC = "async"
 
 
+class EngineTraits(msgspec.Struct, frozen=True, kw_only=True):
+    """How an engine behaves. Its decisions are in `planner.engines`, its needs from a server in `mysql.profile`."""
+
+    counts_acks: bool  # commits wait for a configured number of readers of the binary log; else for a majority
+    uses_channel: bool  # data members follow the primary on the default channel; else each one connects to all
+    elects_primary: bool  # MySQL changes the primary, and the log learns of it afterwards
+    vets_members: bool  # MySQL refuses a member with filters, another binlog_format or another member's identity
+    needs_all_reports: bool  # a failover waits for the GTIDs of every member of the sync set
+
+
 class Engine(enum.StrEnum):
     SEMI_SYNC = "semi-sync"
     GROUP = "group"
+
+    @property
+    def traits(self) -> EngineTraits:
+        return _TRAITS[self]
+
+
+DEFAULT_ENGINE: Final = Engine.SEMI_SYNC  # what holds where no engine is named, also in stored files
+_TRAITS: Final = {
+    Engine.SEMI_SYNC: EngineTraits(
+        counts_acks=True, uses_channel=True, elects_primary=False, vets_members=False, needs_all_reports=False
+    ),
+    Engine.GROUP: EngineTraits(
+        counts_acks=False, uses_channel=False, elects_primary=True, vets_members=True, needs_all_reports=True
+    ),
+}
 
 
 class Phase(enum.StrEnum):
@@ -196,7 +221,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     first."""
 
     cluster: str = ""
-    engine: Engine = Engine.SEMI_SYNC
+    engine: Engine = DEFAULT_ENGINE
     incarnation: int = 1
     branch: str = ""  # random id from `force-members`, because two operators may choose the same `incarnation`
     version: int = 0

@@ -23,6 +23,7 @@ class EngineProfile:
     minimum_version_has: str  # the feature that older versions lack
     plugins: Mapping[str, str]  # plugin name -> library file
     options: tuple[Setting, ...]  # in addition to those that `member_settings` gives every server
+    address_options: Callable[[str], tuple[Setting, ...]]  # those that depend on the host's address
     admin_privileges: tuple[str, ...]
     replication_privileges: tuple[str, ...]
     refuses_unsafe_tables: bool  # writes fail unless the table uses InnoDB and has a primary key
@@ -36,12 +37,18 @@ def _enable_semi_sync_writes(conn: Connection, acks: int, timeout: float) -> Non
     fencing.allow_writes(conn)
 
 
+def _report_host(address: str) -> tuple[Setting, ...]:
+    why = "the other members of the group know this one by its address"
+    return (Setting("report_host", address, why, When.RESTART, outlives=True),)
+
+
 _SEMI_SYNC: Final = EngineProfile(
     engine=Engine.SEMI_SYNC,
     minimum_version=version.MINIMUM,
     minimum_version_has="the semi-sync plugins under their new names",
     plugins=server_config.PLUGINS,
     options=(),
+    address_options=lambda _address: (),
     admin_privileges=accounts.ADMIN_PRIVILEGES,
     replication_privileges=accounts.REPLICATION_PRIVILEGES,
     refuses_unsafe_tables=False,
@@ -64,6 +71,7 @@ _GROUP: Final = EngineProfile(
         ),
         *server_config.info_repositories(When.RESTART),  # Group Replication does not start without them
     ),
+    address_options=_report_host,
     admin_privileges=accounts.ADMIN_PRIVILEGES + accounts.GROUP_ADMIN_PRIVILEGES,
     replication_privileges=accounts.REPLICATION_PRIVILEGES + accounts.GROUP_MEMBER_PRIVILEGES,
     refuses_unsafe_tables=True,

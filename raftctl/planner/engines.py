@@ -42,6 +42,8 @@ class MysqldRules(Protocol):
 class EngineRules(MysqldRules, ForceRules, Protocol):
     """The interface of a replication engine. Packages `semi_sync` and `group` implement it."""
 
+    checks_start: bool  # `decide_start` needs a state that a majority has confirmed
+
     @property
     def membership_rules(self) -> Membership: ...
 
@@ -64,6 +66,9 @@ class EngineRules(MysqldRules, ForceRules, Protocol):
     ) -> Explanation | list[Refusal]: ...
 
     def explain_losses(self, state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation: ...
+
+    def should_survive(self, state: ClusterState, name: str, *, voters: int) -> bool:
+        """Whether the configuration promises that writes survive the loss of `name`, if all others are well."""
 
     def successors(self, state: ClusterState, view: ClusterView) -> Collection[str]: ...
 

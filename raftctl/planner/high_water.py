@@ -17,7 +17,7 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Engine, Phase
+from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
@@ -103,7 +103,7 @@ class HighWater:
         if (kept := _kept_at_accepted_loss(state, held.promoted)) is not None:
             more = (seen.holds if me in state.data_members else executed) - kept
             given_up |= more - more.restrict(seen.server_uuid)  # no other server uses this one's numbers
-            if state.engine is Engine.GROUP:  # the next attempt to bootstrap must not ask again
+            if state.engine.traits.needs_all_reports:  # the next attempt to bootstrap must not ask again
                 all_lost &= kept
         promoted = max(held.promoted, _primary_epoch(state))
         self.held = Held(executed, received - executed, all_lost, forgot, promoted, given_up)
@@ -192,7 +192,7 @@ def missing_text(state: ClusterState, view: ClusterView, reports: Collection[Mem
     """Name what the primary has committed, and these members together lack. "" if there is nothing."""
     missing = GTIDSet() if state.is_async else committed(state, view)
     writer = state.last_primary
-    if state.engine is Engine.GROUP:  # any member may have been the primary, without an entry in the log
+    if state.engine.traits.elects_primary:  # any member may have been the primary, without an entry in the log
         writer, missing = "the group", missing | GTIDSet.union_of(map(_lost_of_the_group, reports))
     for report in reports:
         missing = missing - report.on_disk - report.harmless

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport, PathFailure
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.view import UP_STATES, ClusterView
 
@@ -61,7 +61,7 @@ def twin(state: ClusterState, me: str, seen: MySQLObservation | None, reports: M
 
     A replica gives way to the primary, an async member to a data member, and else the later name to the earlier."""
     primary = state.last_primary
-    if seen is None or state.engine is Engine.GROUP or me not in state.members:  # a group refuses the second one
+    if seen is None or state.engine.traits.vets_members or me not in state.members:  # a group refuses the second one
         return ""
 
     def rank(name: str) -> tuple[bool, bool, str]:

@@ -407,6 +407,16 @@ def _is_online(state: ClusterState, view: ClusterView, name: str) -> bool:
     return report.mysql.state in _ONLINE or (is_held and is_ready_primary(state, seen))
 
 
+def should_survive(state: ClusterState, name: str, *, voters: int) -> bool:
+    """A group needs no Raft majority, except to let the last of two members go on alone."""
+    data = len(state.lasting_data_members)
+    if name not in state.data_members:
+        return True
+    if state.settings.durability_policy == "strict" and data <= members_needed(state):
+        return False
+    return data > 2 or (data == 2 and voters > 2 and not state.xcom_addresses)
+
+
 membership_rules: Final = Membership(
     circle="the group",
     request_switchover=request_switchover,

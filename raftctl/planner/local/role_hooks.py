@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.state import ClusterState, Phase
 
 AFTER_PROMOTE: Final = "after_promote"
 AFTER_DEMOTE: Final = "after_demote"
@@ -49,7 +49,7 @@ def standing(
     mysqld, seen = report.mysql.state, report.mysql.observation
     if mysqld is MySQLState.DOWN or not may_be_writable:
         return Standing.CLOSED
-    if seen is not None and seen.group is not None and not seen.group.has_majority and state.engine is Engine.GROUP:
+    if state.engine.traits.elects_primary and seen and seen.group and not seen.group.has_majority:
         return Standing.CLOSED  # its commits wait, although read_only is off
     if not confirmed:
         return Standing.UNCERTAIN
@@ -58,7 +58,7 @@ def standing(
     if mysqld is MySQLState.UNRESPONSIVE and state.primary not in ("", report.member):
         return Standing.CLOSED  # it can acknowledge nothing any more (rule R3), even if it cannot be killed
     # A group that is too small holds writes. With several primaries, MySQL closes none: only the log tells.
-    is_judged = state.engine is Engine.GROUP and report.version == state.version
+    is_judged = state.engine.traits.elects_primary and report.version == state.version
     return Standing.CLOSED if is_judged and mysqld in (MySQLState.FENCED, MySQLState.REPLICA) else Standing.UNCERTAIN
 
 

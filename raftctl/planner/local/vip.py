@@ -9,7 +9,7 @@ import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.group_view import GroupState
-from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.vip import GROUP_SECONDS, LINGER_SECONDS, Claim
 from raftctl.planner.view import UP_STATES
 
@@ -40,9 +40,9 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def claim_of(state: ClusterState, me: str, known: Standing) -> Claim:
-    is_group = state.engine is Engine.GROUP
-    claim = _in_group(state, me, known) if is_group else _with_lease(state, me, known)
-    is_changing = known.has_leader and (is_group or state.phase is not Phase.STEADY)
+    elects = state.engine.traits.elects_primary
+    claim = _in_group(state, me, known) if elects else _with_lease(state, me, known)
+    is_changing = known.has_leader and (elects or state.phase is not Phase.STEADY)
     successor = known.reports.get(state.primary) if state.primary != me and not claim.seconds else None
     return claim._replace(
         linger_seconds=CHANGE_SECONDS if is_changing else LINGER_SECONDS,

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
-from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
@@ -202,6 +202,12 @@ def _would_lose_durability(state: ClusterState, name: str, needed: int) -> Refus
 
 def _is_strict(state: ClusterState) -> bool:
     return state.settings.durability_policy == "strict"
+
+
+def should_survive(state: ClusterState, name: str, *, voters: int) -> bool:
+    """The other members must be a Raft majority, and enough to commit."""
+    rest = [m for m in state.lasting_data_members if m != name]
+    return voters > 2 and (name not in state.data_members or can_commit(state, rest))
 
 
 membership_rules: Final = Membership(

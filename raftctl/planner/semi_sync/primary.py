@@ -8,7 +8,7 @@ import msgspec
 
 from raftctl.cluster.failsafe import Quorum, Terms
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
-from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync.forgetting import sync_for_good
@@ -189,7 +189,7 @@ def terms_for(state: ClusterState, me: str, server_uuids: Mapping[str, str]) -> 
     - k replicas of the sync set: a failover needs all but k - 1 of them to stop (rule R3).
     - A majority of the data members: `durability` may have become `async`, whose failover stops such a majority.
     - A majority of all members: `force-members` counts on a lost minority being fenced (rule R10)."""
-    if state.engine is not Engine.SEMI_SYNC or state.primary != me or not state.required_acks:
+    if not state.engine.traits.counts_acks or state.primary != me or not state.required_acks:
         return None
 
     def replicas(names: Iterable[str]) -> tuple[str, ...]:
