@@ -28,7 +28,7 @@ class Shared(msgspec.Struct, frozen=True):
     """The few facts about a mysqld that the other members compare with their own.
 
     `uncopied_tables`: some tables that have rows, but do not use InnoDB. CLONE copies them empty.
-    `filters` is None until all of them are known."""
+    `filters`, each as `option = rule`, is None until all of them are known."""
 
     version: str
     filters: tuple[str, ...] | None = None

@@ -1,4 +1,4 @@
-"""The lease of rule R7: the primary's permission to accept writes.
+"""The lease of rule R7: the primary's permission to accept writes. And when another controller should lead.
 
 A leader grants the lease in its answer to the primary's report, and only while a majority follows that leader. The
 lease runs from the moment when the primary *sent* that report, on the primary's own monotonic clock. So network delays
@@ -82,6 +82,9 @@ def may_be_granted(state: ClusterState, report: MemberReport, *, contact_age: fl
     return report.member == holder and report.epoch == state.epoch and contact_age <= state.settings.election_timeout
 
 
+# --- passing Raft's leadership on ---------------------------------------------------------------------
+
+
 def better_leaders(state: ClusterState, view: ClusterView) -> tuple[str, ...]:
     """Return the voters that hear the primary, if this leader does not hear it.
 
@@ -91,14 +94,12 @@ def better_leaders(state: ClusterState, view: ClusterView) -> tuple[str, ...]:
     return tuple(m for m in view.voters if (report := view.report(state, m)) and report.hears_primary)
 
 
-# Pass Raft's leadership on if the leader waits for data members that another controller hears. For both engines. Raft
-# keeps any leader that reaches a majority, but a failover may need more members than that. Leadership cannot circle
-# while the network stays as it is. `lease.better_leaders` gains the primary. The rule here never loses the primary, and
-# gains at least one data member.
-
-
 def next_leaders(state: ClusterState, view: ClusterView, verdict: Verdict) -> tuple[str, ...]:
-    """Return the voters that should lead instead of the leader that has reached `verdict`, the best one first."""
+    """Return the voters that should lead instead of the leader that has reached `verdict`, the best one first.
+
+    Raft keeps any leader that reaches a majority, but a failover may need data members that only another one hears.
+    Leadership cannot circle while the network stays as it is: `better_leaders` gains the primary, and the rule here
+    never loses the primary, and gains at least one data member."""
     if verdict.successors or not _is_stuck(state, view, verdict):
         return verdict.successors
     gains = {name: _gain(state, view, name) for name in view.voters}

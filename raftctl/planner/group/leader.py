@@ -1,4 +1,4 @@
-"""The Raft leader's decisions about a MySQL group.
+"""The Raft leader's decisions about a MySQL group and its members.
 
 Normally the group elects its own primary, and the leader only records the result in the Raft log. If no member can
 commit any more, the leader chooses the member that bootstraps the group again."""
@@ -338,16 +338,14 @@ def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupVie
     return Verdict(BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why))
 
 
-# Extra membership rules for Group Replication. See also `raftctl.planner.membership`. During a removal, the member
-# first leaves the group and compares its transactions with the primary's. Then raftctl locks the member's account.
-# Until the account is locked, a failover waits for this member. The reason: the member may have a write that no other
-# member has on disk.
+# --- changes of members (`planner.membership`) --------------------------------------------------------
 
 
 def _let_go(state: ClusterState, view: ClusterView) -> Lockout | None:
     """Lock a member's account, but only after the member has left the group.
 
-    This applies to a member that raftctl is removing or changing to the role `async`."""
+    This applies to a member that raftctl is removing or changing to the role `async`. It first compares its
+    transactions with the primary's. Until the lock, a failover waits for it: it may have the only copy of a write."""
     for name in (state.leaving, *state.retiring):
         if name in state.sync_set and name != state.primary and has_left(state, view, name):
             why = f"{name} {'is removed' if name == state.leaving else 'becomes async'}"

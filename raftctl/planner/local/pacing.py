@@ -1,4 +1,4 @@
-"""Slow down what repeats without progress: a controller's probes and actions, and the leader's lockouts of one replica."""
+"""Slow down what repeats without progress: a controller's probes and actions, and a replica's lockouts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Detect hanging commits and stuck appliers, and decide when to retry."""
+"""Detect writes, commits and appliers that hang, and decide when to retry. Times are monotonic seconds."""
 
 from __future__ import annotations
 
@@ -164,9 +164,7 @@ class JoinBackoff(Backoff):
             self.reset()
 
 
-# Rule R18 for one mysqld: do the writes that have begun finish? A statement that runs for long proves nothing: it may
-# be at work. So the controller tries a write of its own (`controller/watchers/progress.py`), and this module judges by
-# that test. Times are monotonic seconds.
+# --- do the writes that have begun finish? (rule R18) -------------------------------------------------
 
 
 class Sessions(NamedTuple):
@@ -193,7 +191,10 @@ class WriteTest(NamedTuple):
 
 
 class StallJudge:
-    """Judges a primary since its last transaction. `commit_is_slow`: an empty transaction should test the commit."""
+    """Judges a primary since its last transaction. `commit_is_slow`: an empty transaction should test the commit.
+
+    A statement that runs for long proves nothing: it may be at work. So the controller tries a write of its own
+    (`controller/watchers/progress.py`), and this class judges by that test."""
 
     def __init__(self) -> None:
         self.stall: Stall | None = None

@@ -81,13 +81,14 @@ def _is_writable(state: ClusterState, view: ClusterView) -> bool:
     return bool(report and report.epoch == state.epoch and report.mysql and report.mysql.state is MySQLState.PRIMARY)
 
 
-# Rule R18 for a new primary: if it cannot get ready for writes, it gives way to a member that loses nothing. That is a
-# second failover, with the usual proofs (rules R3, R4). A member outside the sync set, such as the old primary, first
-# joins it. That is always safe, and needs no replication.
+# --- a new primary that does not get ready for writes (rule R18) --------------------------------------
 
 
 def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover | CompletePromotion | GrowSyncSet | None:
-    """Return the next step to replace a new primary that is stuck, or slow while another member is ready."""
+    """Return the next step to replace a new primary that is stuck, or slow while another member is ready.
+
+    That is a second failover, with the usual proofs (rules R3, R4). A member outside the sync set, such as the old
+    primary, first joins it. That is always safe, and needs no replication."""
     report = view.up(state, state.primary)
     seen = report.observation if report else None
     if report is None or seen is None or report.epoch != state.epoch:
@@ -151,8 +152,7 @@ def _may_join(state: ClusterState, view: ClusterView, member: str, primary: MySQ
     return not more or (member == state.previous_primary and not state.may_lack_writes and not has_diverged)
 
 
-# Semi-synchronous replication: the rules for removing or rebuilding a member. The durability policy `strict` refuses
-# both if too few replicas would remain to acknowledge writes.
+# --- changes of members (`planner.membership`) --------------------------------------------------------
 
 
 def _may_retire(state: ClusterState, view: ClusterView, member: str) -> bool:

@@ -7,7 +7,7 @@ from raftctl.cluster.request_bodies import DrainRequest
 from raftctl.cluster.state import MAINTENANCE_VERSION
 from raftctl.planner.local import actions as do
 from raftctl.planner.requests import request_drain
-from raftctl.planner.semi_sync.leader import membership_rules
+from raftctl.planner.semi_sync import membership_rules
 from tests.simulation.cluster.controller import Controller
 from tests.simulation.cluster.members import MemberWorld
 from tests.simulation.cluster.mysqld import Mysqld

@@ -20,7 +20,7 @@ from raftctl.cluster.state import Engine, Member, MemberRole, Phase, Settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances
 from raftctl.planner.plans import Reshape
-from raftctl.planner.semi_sync.leader import membership_rules as rules
+from raftctl.planner.semi_sync import membership_rules as rules
 from raftctl.planner.view import ClusterView
 from tests.simulation.cluster.controller import Controller
 from tests.simulation.cluster.mysqld import Mysqld, Transaction

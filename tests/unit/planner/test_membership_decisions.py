@@ -16,8 +16,8 @@ from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import too_old_for
+from raftctl.planner.semi_sync import membership_rules as rules
 from raftctl.planner.semi_sync.leader import decide
-from raftctl.planner.semi_sync.leader import membership_rules as rules
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView
 from tests.support.planner_builders import (

@@ -9,8 +9,8 @@ from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import Sessions, StallJudge, WriteTest
+from raftctl.planner.semi_sync import membership_rules
 from raftctl.planner.semi_sync.failover import consider_failover
-from raftctl.planner.semi_sync.leader import membership_rules
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.planner_builders import UUIDS, a_channel, a_replica, a_report, a_source, a_state, a_view
 
