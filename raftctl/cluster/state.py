@@ -32,7 +32,7 @@ class EngineTraits(msgspec.Struct, frozen=True, kw_only=True):
     counts_acks: bool  # commits wait for a configured number of readers of the binary log; else for a majority
     uses_channel: bool  # data members follow the primary on the default channel; else each one connects to all
     elects_primary: bool  # MySQL changes the primary, and the log learns of it afterwards
-    vets_members: bool  # MySQL refuses a member with filters, another binlog_format or another member's identity
+    vets_members: bool  # MySQL refuses a member with filters, or with another member's identity
     needs_all_reports: bool  # a failover waits for the GTIDs of every member of the sync set
 
 

@@ -29,6 +29,8 @@ ABOUT_GROUP_REPLICATION = {
     "controller/mysqld/group_actions.py",
     "controller/mysqld/reconciler.py",
     "controller/mysqld_unit/pre_stop.py",
+    "controller/vip/in_controller.py",
+    "controller/watchers/progress.py",
     "operations/force_members.py",
     "cli/commands/force_members.py",
     # showing a group

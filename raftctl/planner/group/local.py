@@ -325,7 +325,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
         return LocalPlan((do.Rebuild(primary, INCOMPLETE if context.incomplete else "requested"),))
     if context.unverified:
         return LocalPlan(note="checks the cloned data")
-    if seen.receiver_runs:
+    if seen.channel and seen.receiver_runs:
         # Whatever it received after the primary's answer would look errant.
         return LocalPlan((do.StopReceiver(),), note=f"leaves {seen.channel.source}")
     if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:

@@ -233,11 +233,8 @@ class Memory:
         return known
 
     def _with_repair(self, state: ClusterState, plan: LocalPlan, known: Circumstances, now: float) -> LocalPlan:
-        if (
-            not known.confirmed
-            or self._since(do.RepairAccounts, now) < REPAIR_SECONDS
-            or any(map(closes, plan.actions))
-        ):
+        is_due = known.confirmed and self._since(do.RepairAccounts, now) >= REPAIR_SECONDS
+        if not is_due or any(map(closes, plan.actions)):
             return plan
         repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
         if repair is None or not self._backoff.is_due(repair, now, is_urgent=False):
@@ -270,9 +267,8 @@ class Memory:
             replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
             has_successor = state.is_failover_automatic and can_commit(state, replicas)
             is_failed = self._me == state.primary and (has_successor or hangs)
-            return (
-                (do.Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
-            )
+            must_fence = (is_old or is_failed) and not known.started_read_only
+            return (do.Fence("mysqld does not answer"),) if must_fence else ()
         must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)
         return (do.LeaveGroup(kill=True),) if known.confirmed and must_end else ()
 
@@ -393,9 +389,8 @@ class Memory:
         return unreplicated(state, self._me, seen, known.reports) - known.findings.harmless
 
     def _error(self, plan: LocalPlan) -> str:
-        waits = any(
-            isinstance(action, do.Rebuild) for action in plan.actions
-        )  # a failed rebuild may wait for an operator
+        # A failed rebuild may wait for an operator.
+        waits = any(isinstance(action, do.Rebuild) for action in plan.actions)
         return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if waits else "")
 
     def rest_seconds(self, state: ClusterState, now: float) -> float:
