@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from raftctl.cluster.fitness import ByHand
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import join_address, replication_user
@@ -124,6 +123,25 @@ class Channel(msgspec.Struct, frozen=True):
         return self.receiver is ReceiverState.ON and heard is not None and heard < deaf_seconds
 
 
+class OtherChannel(msgspec.Struct, frozen=True):
+    """A named replication channel. raftctl uses only the default one. `runs`: one of its threads is started."""
+
+    name: str
+    source: str
+    runs: bool
+
+
+class ReplicationOptions(msgspec.Struct, frozen=True):
+    """The parts of replication that a DBA can change online. Every probe reads them.
+
+    `filters`: the settings with which the applier records a GTID without all of its rows.
+    `delay_seconds`: the default channel's SOURCE_DELAY."""
+
+    filters: tuple[str, ...] = ()
+    delay_seconds: int = 0
+    channels: tuple[OtherChannel, ...] = ()
+
+
 class SemiSync(msgspec.Struct, frozen=True):
     """The server's settings and status variables for semi-synchronous replication.
 
@@ -185,7 +203,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     uptime_seconds: int = 0
     restart_pending: tuple[str, ...] = ()  # settings that mysqld gets only at its next start
     gtid_reserved: GTIDSet = GTIDSet()  # idle sessions have set gtid_next to these; they are not in `gtid_owned`
-    by_hand: ByHand = ByHand()  # only a controller reads it, and only with semi-sync
+    by_hand: ReplicationOptions = ReplicationOptions()  # only a controller reads it, and only with semi-sync
     certificate_expires: int | None = None  # of the TLS certificate that mysqld shows, in Unix seconds
 
     @property
@@ -199,6 +217,11 @@ class MySQLObservation(msgspec.Struct, frozen=True):
         """How far this replica is behind in applying what it received, None if unknown."""
         source = self.group if self.group and self.group.members else self.channel
         return source.apply_lag_seconds if source else None
+
+    @property
+    def receiver_runs(self) -> bool:
+        """Whether the default channel receives, or tries to connect."""
+        return self.channel is not None and self.channel.receiver is not ReceiverState.OFF
 
     @property
     def writable(self) -> bool:

@@ -333,7 +333,9 @@ MUTANTS += [
         "_primary_epoch(state)",
         MARKS,
     ),
-    Mutant("R16: let the leader's record shrink", REPORTS, "has_promoted_since(state, its_epoch)", "True", MARKS),
+    Mutant(
+        "R16: let the leader's record shrink", REPORTS, "has_promoted_since(state, self.committed_in)", "True", MARKS
+    ),
     Mutant("R17: promote a member that nobody can follow", REHEARSAL, " if m not in failed]", "]", RULES),
     Mutant("R17: repair an account that is locked on purpose", REHEARSAL, " and m not in state.locked", "", RULES),
     Mutant("R18: overlook a stall", DIAGNOSIS, "stall.seconds >= STALL_SECONDS", "False", RULES),
@@ -369,14 +371,14 @@ MUTANTS += [
     ),
     Mutant(
         "R18: take a large commit for a stall",
-        "planner/local/progress.py",
+        "planner/local/stalls.py",
         " and self._logged_bytes in (0, logged_bytes)",
         "",
         PROGRESS,
     ),
     Mutant(
         "R18: take slow tests for one that hangs",
-        "planner/local/progress.py",
+        "planner/local/stalls.py",
         "= max(self._since",
         "= min(self._since",
         PROGRESS,

@@ -1,4 +1,4 @@
-"""The Raft leader's decisions about a MySQL group.
+"""The Raft leader's decisions about a MySQL group and its members.
 
 Normally the group elects its own primary, and the leader only records the result in the Raft log. If no member can
 commit any more, the leader chooses the member that bootstraps the group again."""
@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from itertools import takewhile
+from typing import Final
 
 import msgspec
 
+from raftctl.backoff import doubled
 from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.commands import (
     AbortSwitchover,
+    Admit,
     BeginFailover,
     Cause,
     CompletePromotion,
@@ -23,12 +26,12 @@ from raftctl.cluster.commands import (
 )
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.group import founds_alone, needed_reporters
+from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needed_reporters, needs_others
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
-from raftctl.planner.group.membership import admit, let_go, membership_rules
+from raftctl.planner.group.requests import request_switchover
 from raftctl.planner.group.views import (
     group_views,
     has_left,
@@ -41,8 +44,9 @@ from raftctl.planner.high_water import would_lose
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.member_changes import keep_members, replace_primary
+from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Verdict
-from raftctl.planner.refusal import Reason, Refusal, paused_text
+from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView, disk_stall
 
@@ -52,6 +56,8 @@ FOUNDING_SECONDS = 30.0  # the time limit to found a group: usually 3 s, plus th
 FOUNDING_SECONDS_MAX = 600.0
 SWITCHOVER_SECONDS = 30.0
 UNATTENDED_SECONDS = 10.0  # the time that the primary's controller gets to start again, once it counts as silent
+
+_ONLINE: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
 def decide(state: ClusterState, view: ClusterView) -> Verdict:
@@ -92,9 +98,8 @@ def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
     primaries = [name for name in names if name not in state.locked]
     wanted = state.target or state.primary
     name = wanted if wanted in primaries else next(iter(primaries), "")
-    report = view.up(state, name)
     # Lost members must not be locked out before the primary has applied all that it received.
-    return name if is_ready_primary(state, report.observation if report else None) else ""
+    return name if is_ready_primary(state, view.observation(state, name)) else ""
 
 
 def _follow(state: ClusterState, elected: str) -> Verdict:
@@ -105,7 +110,7 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
     """Replace the primary for what the group does not notice: a hanging mysqld or disk, or a missing controller."""
     primary = name_of(state, view, group.primary) if group.primary and not group.has_several_primaries else ""
     report = view.report(state, primary)
-    hangs = report is not None and report.mysql is not None and report.mysql.state is MySQLState.UNRESPONSIVE
+    hangs = view.mysql_state(state, primary) is MySQLState.UNRESPONSIVE
     is_unattended = unattended_seconds(state, view, primary, group) >= state.settings.silence_deadline
     cannot_write = bool(disk_stall(report)) and group.reachable > 2  # a group of two would lose its majority with it
     if (hangs or is_unattended or cannot_write) and primary in state.sync_set and primary != state.primary:
@@ -117,8 +122,7 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
         why, pause = f"{state.primary}'s controller {what}, so load balancers find no primary", UNATTENDED_SECONDS
     if not why:
         return Verdict()  # the group elects another primary
-    decided = replace_primary(state, view, membership_rules, Reason.PRIMARY_UNHEALTHY, why, pause=pause)
-    return Verdict(refusals=tuple(decided)) if isinstance(decided, list) else Verdict(decided)
+    return Verdict.of(replace_primary(state, view, membership_rules, Reason.PRIMARY_UNHEALTHY, why, pause=pause))
 
 
 def _finish_switchover(state: ClusterState, view: ClusterView, elected: str) -> Verdict:
@@ -137,8 +141,8 @@ def _maintain(state: ClusterState, view: ClusterView, group: GroupView) -> Verdi
     kept = keep_members(state, view, membership_rules)
     if kept.command is not None:
         return kept
-    admitted = next(filter(None, (admit(state, view, name) for name in state.locked)), None)
-    command = admitted or let_go(state, view) or _lock_out_lost(state, view, group)
+    admitted = next(filter(None, (_admit(state, view, name) for name in state.locked)), None)
+    command = admitted or _let_go(state, view) or _lock_out_lost(state, view, group)
     return msgspec.structs.replace(kept, command=command)
 
 
@@ -161,11 +165,9 @@ def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the member is lost: its controller is silent, or its mysqld does not work.
 
     A member that runs CLONE is not lost. raftctl locks a lost member's account, and CLONE needs that account."""
-    report = view.report(state, name)
-    if report is None:
+    if view.report(state, name) is None:
         return view.silent(state, name)
-    is_rebuilding = report.mysql is not None and report.mysql.state is MySQLState.REBUILDING
-    return view.up(state, name) is None and not is_rebuilding
+    return view.up(state, name) is None and view.mysql_state(state, name) is not MySQLState.REBUILDING
 
 
 # --- the group is lost ------------------------------------------------------------------------------
@@ -173,10 +175,8 @@ def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
 
 def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
     """Decide whether and how to begin a failover when no member of the group can commit."""
-    if state.paused is not None:
-        return _wait(Reason.PAUSED, f"the group is lost; {paused_text(state.paused)}")
-    if not state.settings.failover_automatic:
-        return _wait(Reason.AUTOMATIC_OFF, "the group is lost; failover.automatic is false: run `raftctl failover`")
+    if refusal := not_automatic(state, "the group is lost", "`raftctl failover`"):
+        return Verdict(refusals=(refusal,))
     blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
     survivor = state.primary if state.primary in blocked else next(iter(blocked), "")
     # With XCOM, locking an account does not keep the lost member out.
@@ -232,8 +232,7 @@ def _has_all_writes(state: ClusterState, view: ClusterView, survivor: str) -> bo
 
     Such a primary has every acknowledged write on disk, so it can bootstrap a new group. The alternative is slower:
     group_replication_force_members needs 7 seconds per waiting commit."""
-    report = view.up(state, survivor)
-    seen = report.observation if report else None
+    seen = view.observation(state, survivor)
     if survivor != state.primary or seen is None or seen.group is None:
         return False
     return seen.group.is_primary and not seen.group.has_several_primaries and not seen.read_only
@@ -241,11 +240,7 @@ def _has_all_writes(state: ClusterState, view: ClusterView, survivor: str) -> bo
 
 def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     """Choose who bootstraps the group again: a member with everyone's transactions (rule R4)."""
-    left: dict[str, MemberReport] = {
-        m: view.members[m].report
-        for m in needed_reporters(state)
-        if m in view.members and view.members[m].report.fenced_epoch == state.epoch
-    }
+    left = view.fenced(state, needed_reporters(state))
     if missing := [m for m in needed_reporters(state) if m not in left]:
         if _does_not_go_on(state, view):
             why = f"{state.target} has not left the old group in time, and the lost member has returned"
@@ -269,17 +264,7 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     able = [m for m in up if not left[m].damage]
     if not able:
         return _wait(Reason.DAMAGED_DATA, explain_damaged(state, up))
-    failed = state.previous_primary if state.failover_cause == Cause.PROMOTION_STUCK else ""
-    # A founder accepts writes only after it has applied everything, so prefer one that is not behind.
-    behind = [m for m in able if (seen := left[m].observation) and not seen.holds <= seen.gtid_executed]
-    # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
-    most = max(_foreign_gtids(left[m]).count() for m in able)
-    able = [m for m in able if _foreign_gtids(left[m]).count() == most]
-    avoided = {
-        m: (m != state.target, m == failed, len(failures_in(state, view, m)), m in state.drains, m in behind)
-        for m in able
-    }
-    founder = min(able, key=lambda m: (avoided[m], -state.members[m].priority, m))
+    founder = _best_founder(state, view, left, able)
     return Verdict(
         Promote(
             based_on=state.version,
@@ -295,6 +280,20 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     )
 
 
+def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, MemberReport], able: list[str]) -> str:
+    failed = state.previous_primary if state.failover_cause == Cause.PROMOTION_STUCK else ""
+    # A founder accepts writes only after it has applied everything, so prefer one that is not behind.
+    behind = [m for m in able if (seen := left[m].observation) and not seen.holds <= seen.gtid_executed]
+    # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
+    most = max(_foreign_gtids(left[m]).count() for m in able)
+    able = [m for m in able if _foreign_gtids(left[m]).count() == most]
+    avoided = {
+        m: (m != state.target, m == failed, len(failures_in(state, view, m)), m in state.drains, m in behind)
+        for m in able
+    }
+    return min(able, key=lambda m: (avoided[m], -state.members[m].priority, m))
+
+
 def _foreign_gtids(report: MemberReport) -> GTIDSet:
     """Return the transactions that the member got in a second group."""
     seen = report.observation
@@ -306,8 +305,7 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
 
     In a failover, each member must leave the old group. The failover is stuck if `state.target` takes too long for
     this, and the other member has already left. Exception: if the target's mysqld is down, wait for its restart."""
-    report = view.report(state, state.target)
-    runs = report is not None and report.mysql is not None and report.mysql.state is not MySQLState.DOWN
+    runs = view.mysql_state(state, state.target) not in (None, MySQLState.DOWN)
     waits_for = [m for m in state.sync_set if not has_left(state, view, m)]
     # The target's mysqld may hang for ever, for example in CREATE USER.
     return runs and waits_for == [state.target] and view.waited_seconds > FOUNDING_SECONDS
@@ -318,7 +316,7 @@ def _founding_seconds(state: ClusterState) -> float:
     kinds = (entry.kind for entry in reversed(state.history))
     since_it_worked = takewhile(lambda kind: kind not in (Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED), kinds)
     attempts = sum(kind == Event.PROMOTE for kind in since_it_worked)
-    return min(FOUNDING_SECONDS * 2.0 ** min(max(attempts - 2, 0), 16), FOUNDING_SECONDS_MAX)
+    return doubled(FOUNDING_SECONDS, attempts - 2, most=FOUNDING_SECONDS_MAX)
 
 
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:
@@ -338,3 +336,90 @@ def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupVie
         return _wait(Reason.NOT_REPORTING, explain_missing(state, view, missing))
     why = f"{state.primary} did not start the group in time"
     return Verdict(BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why))
+
+
+# --- changes of members (`planner.membership`) --------------------------------------------------------
+
+
+def _let_go(state: ClusterState, view: ClusterView) -> Lockout | None:
+    """Lock a member's account, but only after the member has left the group.
+
+    This applies to a member that raftctl is removing or changing to the role `async`. It first compares its
+    transactions with the primary's. Until the lock, a failover waits for it: it may have the only copy of a write."""
+    for name in (state.leaving, *state.retiring):
+        if name in state.sync_set and name != state.primary and has_left(state, view, name):
+            why = f"{name} {'is removed' if name == state.leaving else 'becomes async'}"
+            return Lockout(based_on=state.version, member=name, why=why)
+    return None
+
+
+def _admit(state: ClusterState, view: ClusterView, name: str) -> Admit | None:
+    """Return a command that unlocks `name`'s account, so that it can join the group.
+
+    Return None if `name` may still be in an old group, is being removed, or is changing its role to `async`."""
+    if name in (state.leaving, *state.retiring) or not has_left(state, view, name):
+        return None
+    return Admit(based_on=state.version, member=name)
+
+
+def _may_retire(state: ClusterState, view: ClusterView, name: str) -> bool:
+    return name in state.locked and has_left(state, view, name)
+
+
+def _leaves_too_few(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """Refuse to remove or rebuild `name` if too few other members are in the group.
+
+    A majority of the other data members must be online. With fewer, one more failure could lose acknowledged writes."""
+    if name not in state.data_members:
+        return None
+    others = [m for m in state.lasting_data_members if m != name]
+    online = [m for m in others if _is_online(state, view, m)]
+    needed = len(others) // 2 + 1
+    if len(online) >= needed or not _is_online(state, view, name):
+        return None
+    away = ", ".join(m for m in others if m not in online)
+    text = f"without {name} only {len(online)} of {len(others)} data members would be in the group (missing: {away})"
+    return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, f"bring {away} back, or remove {away} first")
+
+
+def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """Also refuse a rebuild if the policy `strict` would stop all writes for as long as the CLONE takes."""
+    if refusal := _leaves_too_few(state, view, name):
+        return refusal
+    report = view.up(state, name)
+    group = report.observation.group if report and report.observation else None
+    online = [m for m in state.data_members if _is_online(state, view, m)]
+    if group is None or not needs_others(state, group) or name not in online or len(online) != members_needed(state):
+        return None
+    text = f"`durability_policy: strict` needs {len(online)} members in the group: writes would stop without {name}"
+    hint = "bring another data member into the group, or run `raftctl config set durability_policy=available`"
+    return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, hint)
+
+
+def _is_online(state: ClusterState, view: ClusterView, name: str) -> bool:
+    report = view.up(state, name)
+    if report is None or report.mysql is None:
+        return False
+    seen = report.observation
+    is_held = seen is not None and seen.group is not None and lacks_members(state, seen.group)
+    return report.mysql.state in _ONLINE or (is_held and is_ready_primary(state, seen))
+
+
+def should_survive(state: ClusterState, name: str, *, voters: int) -> bool:
+    """A group needs no Raft majority, except to let the last of two members go on alone."""
+    data = len(state.lasting_data_members)
+    if name not in state.data_members:
+        return True
+    if state.settings.durability_policy == "strict" and data <= members_needed(state):
+        return False
+    return data > 2 or (data == 2 and voters > 2 and not state.xcom_addresses)
+
+
+membership_rules: Final = Membership(
+    circle="the group",
+    request_switchover=request_switchover,
+    may_retire=_may_retire,
+    admit=_admit,
+    refuse_removal=_leaves_too_few,
+    refuse_rebuild=_needed_meanwhile,
+)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from functools import reduce
 from typing import Final
 
 import msgspec
@@ -19,7 +18,7 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.local.actions import AskPrimary, CommitEmpty, JoinGroup, StartReceiver
+from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
 
 Reports = Mapping[str, MemberReport]  # the latest of each other member
@@ -38,10 +37,6 @@ class Findings(msgspec.Struct, frozen=True, kw_only=True):
     missing: GTIDSet = GTIDSet()
     on_primary: GTIDSet = GTIDSet()
     overdue: bool = False
-
-
-def _union(sets: Iterable[GTIDSet]) -> GTIDSet:
-    return reduce(GTIDSet.__or__, sets, GTIDSet())
 
 
 def claimable(state: ClusterState, me: str, seen: MySQLObservation, gtids: GTIDSet, others: Reports) -> GTIDSet:
@@ -72,7 +67,7 @@ def claimable(state: ClusterState, me: str, seen: MySQLObservation, gtids: GTIDS
 
 def suspects(state: ClusterState, me: str, report: MemberReport, others: Reports) -> GTIDSet:
     """Return the member's transactions that may be errant. This needs no answer from the primary, which may be dead."""
-    seen, primary = report.observation, state.primary or state.previous_primary
+    seen, primary = report.observation, state.last_primary
     if seen is None or primary in (me, ""):
         return report.errant
     known = state.required_gtids | (others[primary].on_disk if primary in others else GTIDSet())
@@ -99,13 +94,13 @@ def missing(state: ClusterState, me: str, own: MemberReport, others: Reports) ->
 
 
 def _unproven(reports: Iterable[MemberReport]) -> GTIDSet:
-    return _union(report.on_disk - report.harmless for report in reports)
+    return GTIDSet.union_of(report.on_disk - report.harmless for report in reports)
 
 
 def dispensable(state: ClusterState, reports: Iterable[MemberReport]) -> GTIDSet:
     """Return the transactions that a new primary may lack: each member that has one has proven it harmless."""
     reports = list(reports)
-    return _union(report.harmless for report in reports) - _unproven(reports) - state.required_gtids
+    return GTIDSet.union_of(report.harmless for report in reports) - _unproven(reports) - state.required_gtids
 
 
 def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, reports: Reports) -> GTIDSet:
@@ -115,7 +110,7 @@ def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, repor
     others = [reports.get(name) for name in state.members if name != me]
     if not harmless or me == state.primary or all(report and report.timers is not None for report in others):
         return GTIDSet()
-    return harmless - state.required_gtids - _union(report.on_disk for report in others if report)
+    return harmless - state.required_gtids - GTIDSet.union_of(report.on_disk for report in others if report)
 
 
 def amend(
@@ -135,14 +130,14 @@ def amend(
     taken = seen.gtid_owned | seen.gtid_reserved  # an earlier commit still waits, or a DBA has set gtid_next
     if not lacking or not context.confirmed or lacking & taken:
         return plan
-    if any(isinstance(action, StartReceiver | JoinGroup) for action in plan.actions):
-        return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking), *plan.actions))
+    if any(isinstance(action, do.StartReceiver | do.JoinGroup) for action in plan.actions):
+        return msgspec.structs.replace(plan, actions=(do.CommitEmpty(lacking), *plan.actions))
     is_acknowledged = seen.semi_sync.can_commit(state.source_acks) and not context.commits_stalled
     is_open = role is MySQLState.PRIMARY and state.phase is Phase.STEADY and seen.writable and not context.just_opened
     # A group that is too small waits for a member, which cannot join before this commit.
     is_held = context.writes_held and state.phase is Phase.STEADY and seen.group is not None and seen.group.has_majority
     if ((is_open and is_acknowledged and not _takes_skip_for_ack(seen)) or is_held) and not plan.actions:
-        return msgspec.structs.replace(plan, actions=(CommitEmpty(lacking, as_primary=True),))
+        return msgspec.structs.replace(plan, actions=(do.CommitEmpty(lacking, as_primary=True),))
     return plan
 
 
@@ -161,6 +156,6 @@ def _instead_of_rebuild(plan: LocalPlan, state: ClusterState, found: Findings) -
         return LocalPlan(note=note, errant=doubtful) if doubtful <= found.unexamined else None
     # A MySQL group refuses a member that has more transactions than the group.
     if plan.errant <= found.on_primary:
-        return LocalPlan((AskPrimary(state.primary),), note=f"compares its transactions with {state.primary} again")
+        return LocalPlan((do.AskPrimary(state.primary),), note=f"compares its transactions with {state.primary} again")
     note = f"waits for {state.primary} to commit empty transactions for {plan.errant}"
     return None if found.overdue else LocalPlan(note=note)

@@ -15,13 +15,13 @@ from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import (
     BROKEN_RELAY_LOG,
     STALLED_SECONDS,
+    Fitness,
     MemberReport,
     MySQLFacts,
     MySQLState,
     PathFailure,
     Stall,
 )
-from raftctl.cluster.fitness import Fitness
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
@@ -29,21 +29,7 @@ from raftctl.planner import rehearsal
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicated
-from raftctl.planner.local.actions import (
-    GOALS,
-    Action,
-    CaughtUp,
-    CheckAccounts,
-    EnableWrites,
-    Fence,
-    FlushPendingAcks,
-    FreeGTIDs,
-    JoinGroup,
-    LeaveGroup,
-    Rebuild,
-    RepairAccounts,
-    StartApplier,
-)
+from raftctl.planner.local import actions as do
 from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_leader
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
@@ -135,8 +121,9 @@ class Memory:
         self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
         self._is_starting = False
         self._has_caught_up = False  # since the last probe
-        self._accounts_at = self._epoch_at = now
-        self._opened_at = self._tested_at = self._repaired_at = float("-inf")
+        self._epoch_at = now
+        self._opened_at = float("-inf")
+        self._begun_at: dict[type[do.Action], float] = {do.CheckAccounts: now}
         self.high_water = HighWater(held)
         self.went_backwards = ""  # how, at the last probe
         self.moved_at = now  # when something last moved on this mysqld
@@ -146,7 +133,7 @@ class Memory:
         self._replaces_relay_log = False
         self._pace = Pace()
         self._backoff = ActionBackoff()
-        self._planned: tuple[Action, ...] = ()
+        self._planned: tuple[do.Action, ...] = ()
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
         self._applier = stalled_applier()
@@ -163,16 +150,11 @@ class Memory:
         The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
         self.proofs = self.proofs.in_session(probe.session)
         known = self._with_own_findings(state, probe, known, now)
-        # An fsync can fail while mysqld runs.
-        if self.went_backwards or (known.forgot and (self._has_caught_up or not self.report.forgot)):
-            self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
-        self._has_caught_up = False
+        self._revise_proofs(probe.observation, known)
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
             self._epoch_at = now
         seen, self._is_starting = probe.observation, known.started_read_only
-        if seen is not None and seen.channel is not None and seen.channel.applier_running and self.proofs.start_failed:
-            self.proofs = msgspec.structs.replace(self.proofs, start_failed=False)
         if seen is not None:
             seen = self.outside_acks.note(state, seen, known.reports, now)
             probe = msgspec.structs.replace(probe, observation=seen)
@@ -188,27 +170,42 @@ class Memory:
         if probe.state is MySQLState.DOWN or known.started_read_only:
             self._group.mysqld_starts()
         context = self._group.observed(state, seen, self._context(state, seen, known, now), now)
-        plan, rules = LocalPlan(note=probe.error), self._rules(state.engine)
+        plan = LocalPlan(note=probe.error)
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
-            plan = rules.decide_local(state, self._me, seen, context)
-            plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
-            if known.was_primary and not known.confirmed and state.primary != self._me and seen.writable:
-                # `state` may be a snapshot from before this member's promotion. Lease and failsafe decide (R7, R14).
-                plan = LocalPlan(note="waits for the controllers' quorum")
-            applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
-            is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
-            if is_blocked and not any(map(closes, plan.actions)):
-                plan = msgspec.structs.replace(plan, actions=(FreeGTIDs(), *plan.actions))
-            plan = self._with_repair(state, plan, known, now)
+            plan = self._plan(state, seen, context, known, now)
         elif probe.state is MySQLState.UNRESPONSIVE:
-            plan = LocalPlan(self._end_unresponsive(state, rules, known), note=probe.error)
+            plan = LocalPlan(self._end_unresponsive(state, known), note=probe.error)
         if seen is not None and not plan.actions:
             self._lock_wait = False  # no action needs the lock now
         self._planned = plan.actions
         self.report = self._make_report(state, probe, plan, context, known, now)
         self._note_movement(seen, known, now)
         return plan
+
+    def _revise_proofs(self, seen: MySQLObservation | None, known: Circumstances) -> None:
+        # An fsync can fail while mysqld runs.
+        if self.went_backwards or (known.forgot and (self._has_caught_up or not self.report.forgot)):
+            self.proofs = msgspec.structs.replace(self.proofs, relay_log_replaced=False, primary_executed=None)
+        self._has_caught_up = False
+        if seen is not None and seen.channel is not None and seen.channel.applier_running and self.proofs.start_failed:
+            self.proofs = msgspec.structs.replace(self.proofs, start_failed=False)
+
+    def _plan(
+        self, state: ClusterState, seen: MySQLObservation, context: LocalContext, known: Circumstances, now: float
+    ) -> LocalPlan:
+        """Return the engine's plan, with what both engines add to it."""
+        rules = self._rules(state.engine)
+        plan = rules.decide_local(state, self._me, seen, context)
+        plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)
+        if known.was_primary and not known.confirmed and state.primary != self._me and seen.writable:
+            # `state` may be a snapshot from before this member's promotion. Lease and failsafe decide (R7, R14).
+            plan = LocalPlan(note="waits for the controllers' quorum")
+        applies = seen.channel is None or seen.channel.applier_running  # else a DBA may be skipping a transaction
+        is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
+        if is_blocked and not any(map(closes, plan.actions)):
+            plan = msgspec.structs.replace(plan, actions=(do.FreeGTIDs(), *plan.actions))
+        return self._with_repair(state, plan, known, now)
 
     def _with_own_findings(
         self, state: ClusterState, probe: ProbeResult, known: Circumstances, now: float
@@ -236,10 +233,11 @@ class Memory:
         return known
 
     def _with_repair(self, state: ClusterState, plan: LocalPlan, known: Circumstances, now: float) -> LocalPlan:
-        if not known.confirmed or now - self._repaired_at < REPAIR_SECONDS or any(map(closes, plan.actions)):
+        is_due = known.confirmed and self._since(do.RepairAccounts, now) >= REPAIR_SECONDS
+        if not is_due or any(map(closes, plan.actions)):
             return plan
         repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
-        if repair is None or not self._backoff.is_due(repair, now, awaited=False):
+        if repair is None or not self._backoff.is_due(repair, now, is_urgent=False):
             return plan
         # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
         return msgspec.structs.replace(plan, actions=(repair, *plan.actions) if repair.own else (*plan.actions, repair))
@@ -257,26 +255,27 @@ class Memory:
             self.moved_at = now
         self._visited.add(position)
 
-    def _end_unresponsive(self, state: ClusterState, rules: MysqldRules, known: Circumstances) -> tuple[Action, ...]:
+    def _end_unresponsive(self, state: ClusterState, known: Circumstances) -> tuple[do.Action, ...]:
         """Return the action that stops an unresponsive local mysqld, or () to keep waiting.
 
         With semi-sync, the action fences mysqld. With Group Replication, it kills mysqld, which then restarts."""
         hangs = known.unanswered_seconds >= HANGING_SECONDS
-        if rules.needs_lease:
+        if self._rules(state.engine).needs_lease:
             # Fencing may kill mysqld, and recovery is slow. So wait HANGING_SECONDS, unless others can commit.
             # Never fence mysqld while it starts, because a long relay log can make every start slow.
             is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)
             replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
             has_successor = state.is_failover_automatic and can_commit(state, replicas)
             is_failed = self._me == state.primary and (has_successor or hangs)
-            return (Fence("mysqld does not answer"),) if (is_old or is_failed) and not known.started_read_only else ()
+            must_fence = (is_old or is_failed) and not known.started_read_only
+            return (do.Fence("mysqld does not answer"),) if must_fence else ()
         must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)
-        return (LeaveGroup(kill=True),) if known.confirmed and must_end else ()
+        return (do.LeaveGroup(kill=True),) if known.confirmed and must_end else ()
 
     def _context(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
     ) -> LocalContext:
-        before = self.report.mysql.observation if self.report.mysql is not None else None
+        before = self.report.observation
         group = seen.group if seen else None
         return LocalContext(
             confirmed=known.confirmed,
@@ -284,17 +283,17 @@ class Memory:
             proofs=self.proofs.in_epoch(state.epoch),
             commits_stalled=self._commits.is_due(now),
             stall=known.stall,
-            tests_commit=known.commit_is_slow and now - self._tested_at >= TEST_SECONDS,
+            tests_commit=known.commit_is_slow and self._since(do.FlushPendingAcks, now) >= TEST_SECONDS,
             replica_connected=self._commits.replica_connected,
             outside_acks=self.outside_acks.extra,
             outsiders_in_the_way=self.outside_acks.in_the_way,
             held_up=self._lock_wait or self._applier.is_due(now),
-            retry_applier=self._applier_backoff.is_over(now),
+            retry_applier=self._applier_backoff.is_due(now),
             stays_closed=self._closed.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,
-            may_join=self._join_backoff.is_over(now),
-            accounts_due=now - self._accounts_at >= ACCOUNTS_SECONDS,
+            may_join=self._join_backoff.is_due(now),
+            accounts_due=self._since(do.CheckAccounts, now) >= ACCOUNTS_SECONDS,
             incomplete=known.incomplete,
             unverified=known.unverified,
             errant=known.errant | known.findings.harmless,
@@ -385,12 +384,13 @@ class Memory:
         )
 
     def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
-        if seen is None or seen.group is not None or self._me != (state.primary or state.previous_primary):
+        if seen is None or seen.group is not None or self._me != state.last_primary:
             return GTIDSet()  # a MySQL group refuses SET GLOBAL gtid_purged
         return unreplicated(state, self._me, seen, known.reports) - known.findings.harmless
 
     def _error(self, plan: LocalPlan) -> str:
-        waits = any(isinstance(action, Rebuild) for action in plan.actions)  # a failed rebuild may wait for an operator
+        # A failed rebuild may wait for an operator.
+        waits = any(isinstance(action, do.Rebuild) for action in plan.actions)
         return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if waits else "")
 
     def rest_seconds(self, state: ClusterState, now: float) -> float:
@@ -398,12 +398,12 @@ class Memory:
         mysql = self.report.mysql.state if self.report.mysql is not None else None
         group = seen.group if (seen := self.report.observation) else None
         elects = group is not None and group.is_electing  # applications follow only when a probe finds the winner
-        settled = mysql in _SETTLED and not self._is_awaited(state) and not elects
+        settled = mysql in _SETTLED and not self._delays_change(state) and not elects
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
         return RETRY_SECONDS if self.failure else min(rest, state.settings.election_timeout / 2)
 
-    def _is_awaited(self, state: ClusterState) -> bool:
+    def _delays_change(self, state: ClusterState) -> bool:
         """Whether a change of primary waits for this mysqld."""
         match state.phase:
             case Phase.STEADY | Phase.UNINITIALIZED:
@@ -419,55 +419,53 @@ class Memory:
 
     # --- acting ----------------------------------------------------------------------------------------
 
-    def is_due(self, action: Action, state: ClusterState, now: float) -> bool:
+    def is_due(self, action: do.Action, state: ClusterState, now: float) -> bool:
         """Whether `action` may start now. If not, it has repeated without progress, and the rest of its plan waits."""
         mysql = self.report.mysql
         seen = mysql.observation if mysql and mysql.state is not MySQLState.UNRESPONSIVE else None
-        if isinstance(action, Fence) and (seen is None or not seen.is_read_only):
+        if isinstance(action, do.Fence) and (seen is None or not seen.is_read_only):
             return True
         is_closed_primary = state.primary == self._me and not (seen and seen.writable)
         behind = self._planned[self._planned.index(action) + 1 :] if action in self._planned else ()
         is_missed = self.report.forgot and self._me in state.sync_set  # after a blackout, writes wait for this member
-        awaited = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
-        return self._backoff.is_due(action, now, awaited=awaited)
+        is_urgent = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
+        return self._backoff.is_due(action, now, is_urgent=is_urgent)
 
-    def begins(self, action: Action, now: float) -> None:
+    def _since(self, kind: type[do.Action], now: float) -> float:
+        return now - self._begun_at.get(kind, float("-inf"))
+
+    def begins(self, action: do.Action, now: float) -> None:
         """Record that `action` starts now."""
         self._backoff.begins(action, now)
         self.high_water.begins(action)
-        if isinstance(action, FlushPendingAcks):
-            self._tested_at = now
-        if isinstance(action, RepairAccounts):
-            self._repaired_at = now
-        if isinstance(action, StartApplier):
+        self._begun_at[type(action)] = now
+        if isinstance(action, do.StartApplier):
             self._applier_backoff.tried(now)
-        if isinstance(action, JoinGroup):
-            self._join_backoff.tried(now)
-        if isinstance(action, CheckAccounts):
-            self._accounts_at = now
-        if isinstance(action, EnableWrites):
+        if isinstance(action, do.JoinGroup):
+            self._join_backoff.failed(now)
+        if isinstance(action, do.EnableWrites):
             self._may_commit = True
 
-    def done(self, action: Action, epoch: int, now: float, answer: Answer = None) -> None:
+    def done(self, action: do.Action, epoch: int, now: float, answer: Answer = None) -> None:
         """Record that `action` succeeded. `epoch`: the value of `state.epoch` when it was planned."""
         self.failure, self._lock_wait = "", False
         self._backoff.ends(action, None)
         self.proofs = self.proofs.done(action, epoch, answer)
         self._group.done(action)
-        if isinstance(action, CaughtUp):
+        if isinstance(action, do.CaughtUp):
             self._has_caught_up = True
             self.high_water.caught_up()
-        if isinstance(action, FlushPendingAcks):
+        if isinstance(action, do.FlushPendingAcks):
             self._commits.acks_flushed(now)
-        if isinstance(action, EnableWrites):
+        if isinstance(action, do.EnableWrites):
             self._opened_at = now
 
-    def failed(self, action: Action, error: str, *, lock_wait: bool = False) -> None:
-        """Record that `action` failed. `lock_wait`: it timed out waiting for a lock."""
-        self.failure, self._lock_wait = f"cannot {GOALS[type(action)]}: {error}", lock_wait
+    def failed(self, action: do.Action, error: str, *, lock_wait: bool = False, code: int = 0) -> None:
+        """Record that `action` failed. `lock_wait`: it timed out waiting for a lock. `code`: MySQL's error."""
+        self.failure, self._lock_wait = f"cannot {do.GOALS[type(action)]}: {error}", lock_wait
         self._backoff.ends(action, self.failure)
         self.proofs = self.proofs.failed(action)
-        self._group.failed(action, error)
+        self._group.failed(action, error, code)
 
     def accounts_changed(self) -> None:
         """Let the next plan create the replication accounts again.

@@ -1,10 +1,11 @@
-"""Slow down what repeats without progress: a controller's actions, and the leader's lockouts of one replica."""
+"""Slow down what repeats without progress: a controller's probes and actions, and a replica's lockouts."""
 
 from __future__ import annotations
 
 import dataclasses
 from typing import Final
 
+from raftctl.backoff import doubled
 from raftctl.planner.local import actions as do
 
 FREE_TRIES: Final = 3  # so many attempts follow each other without a pause
@@ -89,13 +90,13 @@ class ActionBackoff:
     def _find(self, action: do.Action) -> _Streak | None:
         return next((streak for streak in self._streaks if streak.action == action), None)
 
-    def is_due(self, action: do.Action, now: float, *, awaited: bool) -> bool:
-        """Whether `action` may run now. `awaited`: writes or a closing action wait for it, so every pause is short."""
+    def is_due(self, action: do.Action, now: float, *, is_urgent: bool) -> bool:
+        """Whether `action` may run now. `is_urgent`: writes or a closing action wait for it, so pauses are short."""
         streak = self._find(action)
         if streak is None or isinstance(action, do.RaiseAcks):  # until then, an outsider's acknowledgement counts
             return True
         # Memory never delays the fence of a writable server. That of a read-only one can wait.
-        is_urgent = awaited or isinstance(action, _URGENT) or (closes(action) and not isinstance(action, do.Fence))
+        is_urgent = is_urgent or isinstance(action, _URGENT) or (closes(action) and not isinstance(action, do.Fence))
         return now - streak.began >= (min(streak.pause, RETRY_SECONDS) if is_urgent else streak.pause)
 
     def begins(self, action: do.Action, now: float) -> None:
@@ -158,7 +159,7 @@ class ReadmissionBackoff:
         known = self._of(member, epoch)
         known.lockouts = self.number(member, epoch, now)
         if (further := known.lockouts - FREE_TRIES) > 0:
-            known.rests_until = now + min(READMISSION_SECONDS * 2 ** min(further - 1, 16), READMISSION_SECONDS_MAX)
+            known.rests_until = now + doubled(READMISSION_SECONDS, further - 1, most=READMISSION_SECONDS_MAX)
 
     def admitted(self, member: str, epoch: int, now: float) -> None:
         known = self._of(member, epoch)

@@ -6,21 +6,22 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.commands import AnyCommand, BeginFailover, Cause, CompletePromotion, GrowSyncSet
+from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
+from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.lease import better_leaders
 from raftctl.planner.member_changes import keep_members
+from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.diagnosis import cannot_apply, hearing, infeasible, unattached
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import explain_deadlock
-from raftctl.planner.semi_sync.membership import held_in_sync_set, membership_rules
-from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover
-from raftctl.planner.semi_sync.sync_set import is_to_go, maintain
+from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
+from raftctl.planner.semi_sync.sync_set import able_without, admit, maintain
 from raftctl.planner.view import ClusterView
 
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
@@ -38,7 +39,7 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
         case Phase.FAILOVER:
             return _choose(state, view)
         case Phase.SWITCHOVER:
-            return _verdict(advance_switchover(state, view))
+            return Verdict.of(advance_switchover(state, view))
         case Phase.PREPARING | Phase.PROMOTING | Phase.STEADY:
             return plan_primary(state, view)
 
@@ -48,7 +49,7 @@ def _choose(state: ClusterState, view: ClusterView) -> Verdict:
     if isinstance(chosen, list) and Reason.APPLIER_STOPPED not in {refusal.reason for refusal in chosen}:
         deadlock = explain_deadlock(state, view)  # no deadlock if a member has everything and must only skip an error
         chosen += [deadlock] if deadlock else []
-    return _verdict(chosen)
+    return Verdict.of(chosen)
 
 
 def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
@@ -62,7 +63,7 @@ def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     if failover is not None:
         return Verdict(failover)
     if state.phase is Phase.PREPARING:
-        return _verdict(prepare_switchover(state, view))
+        return Verdict.of(prepare_switchover(state, view))
     if state.phase is Phase.PROMOTING and _is_writable(state, view):
         return Verdict(CompletePromotion(based_on=state.version))
     if other := reconsider_target(state, view):
@@ -71,7 +72,7 @@ def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     if kept.command is not None:
         return kept
     command = maintain(state, view)
-    stays = [] if command else held_in_sync_set(state, view)
+    stays = [] if command else _held_in_sync_set(state, view)
     return msgspec.structs.replace(kept, command=command, refusals=(*kept.refusals, *stays))
 
 
@@ -80,17 +81,14 @@ def _is_writable(state: ClusterState, view: ClusterView) -> bool:
     return bool(report and report.epoch == state.epoch and report.mysql and report.mysql.state is MySQLState.PRIMARY)
 
 
-def _verdict(result: AnyCommand | list[Refusal]) -> Verdict:
-    return Verdict(refusals=tuple(result)) if isinstance(result, list) else Verdict(result)
-
-
-# Rule R18 for a new primary: if it cannot get ready for writes, it gives way to a member that loses nothing. That is a
-# second failover, with the usual proofs (rules R3, R4). A member outside the sync set, such as the old primary, first
-# joins it. That is always safe, and needs no replication.
+# --- a new primary that does not get ready for writes (rule R18) --------------------------------------
 
 
 def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover | CompletePromotion | GrowSyncSet | None:
-    """Return the next step to replace a new primary that is stuck, or slow while another member is ready."""
+    """Return the next step to replace a new primary that is stuck, or slow while another member is ready.
+
+    That is a second failover, with the usual proofs (rules R3, R4). A member outside the sync set, such as the old
+    primary, first joins it. That is always safe, and needs no replication."""
     report = view.up(state, state.primary)
     seen = report.observation if report else None
     if report is None or seen is None or report.epoch != state.epoch:
@@ -147,8 +145,76 @@ def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:
 def _may_join(state: ClusterState, view: ClusterView, member: str, primary: MySQLObservation) -> bool:
     """Only the old primary may have more than the new one: writes that nobody has acknowledged."""
     report = view.members[member].report
-    if report.mysql is None or report.mysql.incomplete or report.damage or report.lost or is_to_go(state, member):
+    if report.mysql is None or report.mysql.incomplete or report.damage or report.lost or state.is_to_go(member):
         return False
     more = report.on_disk - primary.holds - state.required_gtids - report.harmless
     has_diverged = not primary.gtid_executed - view.members[state.primary].report.harmless <= report.on_disk
     return not more or (member == state.previous_primary and not state.may_lack_writes and not has_diverged)
+
+
+# --- changes of members (`planner.membership`) --------------------------------------------------------
+
+
+def _may_retire(state: ClusterState, view: ClusterView, member: str) -> bool:
+    del view
+    return member not in (*state.sync_set, *state.locked)
+
+
+def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """With the policy `strict`, refuse a removal if too few replicas remain to acknowledge."""
+    if name not in state.data_members or name in state.joining or not _is_strict(state):
+        return None
+    after = msgspec.structs.replace(state, leaving=name)
+    needed = wanted_acks(after, ()) or min(state.required_acks, 1)  # for a single member, wanted_acks is 0
+    able = len(able_without(state, view, name)) - (name == state.primary)  # one replica must replace the primary
+    if name in state.sync_set and able < needed:
+        return _would_lose_durability(state, name, needed)
+    return _would_lose_durability(state, name, needed) if len(after.lasting_data_members) - 1 < needed else None
+
+
+def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """With the policy `strict`, refuse a rebuild if too few other replicas can acknowledge."""
+    if name in state.sync_set and len(able_without(state, view, name)) < state.required_acks and _is_strict(state):
+        return _would_lose_durability(state, name, state.required_acks)
+    return None
+
+
+def _held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
+    """Return a refusal for each replica that should leave the sync set but must stay for now.
+
+    Without such a replica, too few others could acknowledge writes."""
+    going = (m for m in state.sync_set if state.is_to_go(m) and m not in (state.primary, *state.locked))
+    return [
+        _would_lose_durability(state, m, state.required_acks)
+        for m in going
+        if len(able_without(state, view, m)) < state.required_acks
+    ]
+
+
+def _would_lose_durability(state: ClusterState, name: str, needed: int) -> Refusal:
+    text = (
+        f"without {name}, writes would wait: too few replicas could acknowledge them. Each write needs "
+        f"{needed} of the replicas (durability: {state.settings.durability}, durability_policy: strict)"
+    )
+    hint = "add a member first, bring the missing replicas back, or lower the durability"
+    return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, hint)
+
+
+def _is_strict(state: ClusterState) -> bool:
+    return state.settings.durability_policy == "strict"
+
+
+def should_survive(state: ClusterState, name: str, *, voters: int) -> bool:
+    """The other members must be a Raft majority, and enough to commit."""
+    rest = [m for m in state.lasting_data_members if m != name]
+    return voters > 2 and (name not in state.data_members or can_commit(state, rest))
+
+
+membership_rules: Final = Membership(
+    circle="the sync set",
+    request_switchover=request_switchover,
+    may_retire=_may_retire,
+    admit=admit,
+    refuse_removal=_needed_for_durability,
+    refuse_rebuild=_needed_meanwhile,
+)
