@@ -12,15 +12,11 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap import formation, original_settings, undo, vip_on_host
-from raftctl.bootstrap.errant_repair import announce_harmless
-from raftctl.bootstrap.existing_group import ExistingGroup
-from raftctl.bootstrap.host_plan import HostPlan
-from raftctl.bootstrap.primary import FirstPrimary
-from raftctl.bootstrap.read_only_window import change_over, connected
-from raftctl.bootstrap.seed import attach, catch_up, prove_login, seed, trusted_source
-from raftctl.bootstrap.server_change import SAFE, ServerChange
-from raftctl.bootstrap.set_up import install, remove_old_controller, start, start_units
+from raftctl.bootstrap import formation, undo, vip_on_host
+from raftctl.bootstrap.primary import ExistingGroup, FirstPrimary
+from raftctl.bootstrap.seed import announce_harmless, attach, catch_up, prove_login, seed, trusted_source
+from raftctl.bootstrap.server_change import SAFE, ServerChange, change_over, connected
+from raftctl.bootstrap.set_up import HostPlan, install, remove_old_controller, start, start_units
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, own_endpoint
@@ -141,7 +137,7 @@ class Adoption:
                 remove_old_controller(plan.host, runs=False)
             if server := self._servers.get(plan.host.name):
                 server.begin()
-                original_settings.record(server.plan, self._primary.before)
+                undo.record(server.plan, self._primary.before)
             install(plan, self._cluster, self._secrets, self._admin_password, progress=self._progress)
 
         waiting.on_all(work, self._plans)

@@ -12,8 +12,8 @@ from raftctl.bootstrap.checks.reachability import check_reachability
 from raftctl.bootstrap.checks.service import check_apparmor
 from raftctl.bootstrap.checks.startup import startup_error
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
-from raftctl.bootstrap.errant_repair import find_harmless, harmless_among
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
+from raftctl.bootstrap.seed import find_harmless, harmless_among
 from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster.gtid import GTIDSet

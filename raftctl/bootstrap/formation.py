@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from raftctl import __version__
-from raftctl.bootstrap.existing_group import ExistingGroup, kept_priorities, kept_settings
+from raftctl.bootstrap.primary import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in, own_endpoint
 from raftctl.cluster.commands import InitCluster

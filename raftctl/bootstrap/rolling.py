@@ -10,8 +10,7 @@ from typing import Final
 
 from raftctl import __version__
 from raftctl.bootstrap import formation
-from raftctl.bootstrap.host_plan import HostPlan
-from raftctl.bootstrap.set_up import start_units
+from raftctl.bootstrap.set_up import HostPlan, start_units
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import wait_for_member
 from raftctl.cluster.facts import MemberFacts

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 import msgspec
 
 from raftctl import __version__
-from raftctl.bootstrap import formation, renewal
+from raftctl.bootstrap import formation, set_up
 from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
@@ -34,14 +34,13 @@ from raftctl.bootstrap.existing_cluster import (
     refuse_later_cluster,
     with_uids,
 )
-from raftctl.bootstrap.host_plan import HostPlan, plan_host
 from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.rolling import change_in_turn
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
-from raftctl.bootstrap.set_up import PreflightError, install, remove_old_controller, start
+from raftctl.bootstrap.set_up import HostPlan, PreflightError, install, plan_host, remove_old_controller, start
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoint
@@ -281,7 +280,7 @@ class _Bootstrap:
         """Replace expired certificates, even if a host fails its checks. True if any changed."""
         authority = self._credentials.authority
         cluster_id = self._credentials.secrets.cluster_id
-        hosts = renewal.hosts_to_renew(self._cluster, facts, authority.certificate, cluster_id, now=self._now)
+        hosts = set_up.hosts_to_renew(self._cluster, facts, authority.certificate, cluster_id, now=self._now)
         own = [name for name in self._new_files if name.endswith(".crt")]
         known = any(found.config and found.config.cluster_id == cluster_id for found in facts.values())
         if not hosts and not (own and known):
@@ -297,7 +296,7 @@ class _Bootstrap:
 
         def work(host: InventoryHost) -> None:
             self._progress(f"{host.name}: writing a new certificate")
-            renewal.renew(host, facts[host.name], authority, now=self._now)
+            set_up.renew(host, facts[host.name], authority, now=self._now)
 
         waiting.on_all(work, hosts)
         api = api_of(self._cluster)

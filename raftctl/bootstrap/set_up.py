@@ -1,21 +1,35 @@
-"""Set up one host: installation, MySQL account, controller's files and services."""
+"""Plan what one host needs, and set it up: installation, MySQL account, the controller's files and services."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import datetime as dt
+import ipaddress
+from collections.abc import Callable, Mapping
 from typing import Final
 
+import msgspec
+
 from raftctl.bootstrap.checks.finding import Finding, failures
-from raftctl.bootstrap.host_plan import HostPlan, write_files
+from raftctl.bootstrap.checks.host_facts import HostFacts
+from raftctl.bootstrap.credentials import cluster_ca
+from raftctl.bootstrap.credentials.cluster_ca import KeyPair
+from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.install import system
+from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
+from raftctl.bootstrap.receivers import receiver_files
+from raftctl.bootstrap.server_plan import ServerPlan
+from raftctl.bootstrap.vip_on_host import interface_files
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, despite_brief_locks
 from raftctl.cluster.names import ADMIN_USER
+from raftctl.cluster.state import Member, Settings
+from raftctl.cluster.timers import with_times
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
-from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 from raftctl.member_files import clone_mark
+from raftctl.member_files import config as c
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import create_admin
@@ -25,6 +39,167 @@ from raftctl.secret import Secret
 STOP_SECONDS: Final = 15.0
 RESTART_SECONDS: Final = 90.0  # more than the units may take to stop and to start
 FILES_SECONDS: Final = 30.0
+
+
+class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The changes that a host still needs."""
+
+    host: InventoryHost
+    system: SystemPlan
+    admin_account: bool  # create raftctl's own MySQL account; the controllers create the others
+    files: tuple[HostFile, ...]  # the configuration file is last: in a sandbox, the controller starts once it exists
+    start: bool  # start the controller
+    restart: bool  # restart the running controller
+    server: ServerPlan | None = None
+
+    @property
+    def changes(self) -> list[str]:
+        """The planned changes as text, one line for each kind."""
+        lines = self.system.changes
+        names = [file.path.removeprefix(f"{self.host.directory}/") for file in self.files]
+        if self.admin_account:
+            lines.append(f"MySQL account created: {ADMIN_USER}")
+        if self.server is not None:
+            lines += self.server.lines
+        if names:
+            lines.append(f"files written to {self.host.directory}: {', '.join(names)}")
+        if self.start or self.restart:
+            lines.append("controller started" if self.start else "controller restarted with its new files")
+        return [f"{self.host.name}: {line}" for line in lines]
+
+
+def plan_host(
+    cluster: ClusterInventory,
+    host: InventoryHost,
+    found: HostFacts,
+    credentials: Credentials,
+    *,
+    now: dt.datetime,
+    members: Mapping[str, Member] | None = None,
+    joins: bool = False,
+    settings: Settings | None = None,
+    server: ServerPlan | None = None,
+) -> HostPlan:
+    """Plan what to change on the host. Changes nothing. Raises HostError.
+
+    For a running cluster, pass its `members` and `settings`; they replace the inventory's. `joins`: the host is being
+    added to a running cluster."""
+    if settings and found.config:  # the log's Raft timers replace the file's, so changing them needs no restart
+        settings = with_times(settings, found.config.raft.election_timeout, found.config.raft.heartbeat_interval)
+    config = controller_config(
+        cluster,
+        host,
+        cluster_id=credentials.secrets.cluster_id,
+        members=members,
+        settings=settings,
+        joins=found.config.joins if found.config else joins,
+    )
+    if found.config:  # the controller writes this key
+        config = msgspec.structs.replace(config, no_rollback_to=found.config.no_rollback_to)
+    files = missing_files(reach(host), [*receiver_files(cluster, host), *_files(config, host, credentials, now=now)])
+    system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
+    return HostPlan(
+        host=host,
+        system=system,
+        admin_account=found.mysql is not None and not found.mysql.own_account,
+        files=files,
+        start=not found.controller_active,
+        restart=found.controller_active and bool(files or system.replaces_controller or found.restart_pending),
+        server=server,
+    )
+
+
+def write_files(plan: HostPlan) -> None:
+    """Write the planned files. Raises HostError."""
+    machine, layout = reach(plan.host), HostLayout(plan.host.directory)
+    for directory in (layout.directory, layout.tls, layout.state):
+        machine.make_dir(directory, mode=0o700)
+    for file in plan.files:
+        machine.write_file(file.path, file.data, mode=file.mode)
+
+
+def controller_config(
+    cluster: ClusterInventory,
+    host: InventoryHost,
+    *,
+    cluster_id: str,
+    members: Mapping[str, Member] | None = None,
+    settings: Settings | None = None,
+    joins: bool = False,
+) -> c.ControllerConfig:
+    """Return the configuration of the host's controller.
+
+    `members` and `settings` are used instead of the inventory's, if given."""
+    layout = HostLayout(host.directory)
+    times = settings or cluster.settings
+    mysql = c.MySQLConfig(socket=host.mysql_socket, host=host.address, port=host.mysql_port)
+    return c.ControllerConfig(
+        cluster=cluster.name,
+        cluster_id=cluster_id,
+        engine=cluster.engine,
+        node=host.name,
+        directory=layout.state,
+        secrets_file=layout.secrets if host.has_mysql else "",
+        raft=c.RaftConfig(
+            listen=_listen(host.address, host.raft_port),
+            election_timeout=times.election_timeout,
+            heartbeat_interval=times.heartbeat_interval,
+            log_batch_size=cluster.log_batch_size,
+        ),
+        api=c.ApiConfig(
+            listen=_listen(host.address, host.api_port), cert=layout.certificate, key=layout.key, ca=layout.authority
+        ),
+        peers=dict(members or cluster.members()),
+        joins=joins,
+        mysql=mysql if host.has_mysql else None,
+        services=_services(host),
+        monitoring=cluster.monitoring,
+        hooks=cluster.hooks,
+    )
+
+
+def _services(host: InventoryHost) -> c.ServicesConfig:
+    if host.services:
+        return c.ServicesConfig(kind="supervisor", socket=host.services)
+    return c.ServicesConfig(kind="systemd", mysqld_unit=host.mysql_service)
+
+
+def _files(
+    config: c.ControllerConfig, host: InventoryHost, credentials: Credentials, *, now: dt.datetime
+) -> list[HostFile]:
+    layout = HostLayout(host.directory)
+    pair = _certificate(host, config.member.uid, credentials.authority, now=now)
+    secrets = [HostFile(layout.secrets, c.dump_secrets(credentials.secrets), 0o600)] if host.has_mysql else []
+    return [
+        *secrets,
+        *interface_files(host),
+        HostFile(layout.authority, credentials.authority.certificate, 0o644),
+        HostFile(layout.key, pair.key, 0o600),
+        HostFile(layout.certificate, pair.certificate, 0o644),
+        HostFile(layout.config, c.dump(config), 0o600),
+    ]
+
+
+def _certificate(host: InventoryHost, uid: str, authority: KeyPair, *, now: dt.datetime) -> KeyPair:
+    """Return the host's certificate and key if they are still good, else new ones.
+
+    The key is stored only on the host."""
+    machine, layout = reach(host), HostLayout(host.directory)
+    pair = KeyPair(machine.read_file(layout.certificate) or b"", machine.read_file(layout.key) or b"")
+    if cluster_ca.is_current(pair, authority.certificate, now=now, member=host.name, address=host.address, uid=uid):
+        return pair
+    return cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid)
+
+
+def _listen(address: str, port: int) -> str:
+    """Return the address to listen on: all interfaces if `address` is a name.
+
+    On the host itself, its name may resolve to a loopback address (127.0.1.1 on Debian)."""
+    try:
+        ipaddress.ip_address(address)
+    except ValueError:
+        address = "0.0.0.0"  # noqa: S104
+    return join_address(address, port)
 
 
 class PreflightError(RefusedError):
@@ -124,3 +299,51 @@ def remove_old_controller(host: InventoryHost, *, runs: bool) -> None:
     the_mark = ["-maxdepth", "1", "-name", clone_mark.FILE]
     machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=FILES_SECONDS)
     services.unmask(Unit.CONTROLLER, timeout=CALL_SECONDS)  # `force-members` may have left the unit masked
+
+
+def hosts_to_renew(
+    cluster: ClusterInventory, facts: Mapping[str, HostFacts], authority: bytes, cluster_id: str, *, now: dt.datetime
+) -> list[InventoryHost]:
+    """Return the hosts that need a new certificate from `authority`.
+
+    With an expired certificate, nobody can use a controller's API. Bootstrap needs the API to learn the cluster's
+    state, and a restarted mysqld waits for the controllers. So bootstrap replaces these certificates first.
+    Raises RefusedError if a host trusts another authority that is still valid: then somebody has replaced the authority
+    from another machine."""
+    found: list[InventoryHost] = []
+    ours = cluster_ca.valid_now(authority, now=now)
+    for host in cluster.hosts:
+        seen = facts[host.name]
+        if seen.config is None or (seen.config.cluster_id, seen.config.node) != (cluster_id, host.name):
+            continue
+        if (theirs := cluster_ca.valid_now(seen.authorities, now=now)) and not theirs & ours:
+            raise RefusedError(
+                f"{host.name} does not use the certificate authority in {cluster.credentials}",
+                reason="other-authority",
+                hint="your directory may be outdated: copy it from the machine where you last renewed the authority",
+            )
+        if not cluster_ca.is_accepted(seen.certificate, authority, now=now):
+            found.append(host)
+    return found
+
+
+def renew(host: InventoryHost, seen: HostFacts, authority: KeyPair, *, now: dt.datetime) -> None:
+    """Give the host a new certificate for the same member identity. It needs no restart. Raises HostError."""
+    assert seen.config is not None
+    uid = cluster_ca.uid_in(seen.certificate)
+    if uid is None:
+        uid = seen.config.member.uid
+    if seen.authorities != authority.certificate:
+        path = HostLayout(host.directory).authority
+        reach(host).write_file(path, authority.certificate, mode=0o644)
+    write_pair(host, cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid))
+
+
+def write_pair(host: InventoryHost, pair: KeyPair) -> None:
+    """Replace the controller's certificate and key. Raises HostError."""
+    machine, layout = reach(host), HostLayout(host.directory)
+    machine.write_file(f"{layout.key}.new", pair.key, mode=0o600)
+    machine.write_file(f"{layout.certificate}.new", pair.certificate, mode=0o644)
+    # Rename both together: a controller cannot start with a key and a certificate that do not match.
+    move = 'mv -f "$1.new" "$1" && mv -f "$2.new" "$2"'
+    machine.run(["sh", "-c", move, "sh", layout.key, layout.certificate], timeout=FILES_SECONDS)

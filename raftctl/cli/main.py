@@ -15,7 +15,7 @@ import typer
 from raftctl import __version__
 from raftctl.cli.app import App, Group
 from raftctl.cli.commands import config, controller, generate, member, notify, rotate
-from raftctl.cli.commands.bootstrap import bootstrap, doctor
+from raftctl.cli.commands.bootstrap import bootstrap, doctor, playbooks
 from raftctl.cli.commands.change_primary import failover, switchover
 from raftctl.cli.commands.check import CheckCommand, check, unknown
 from raftctl.cli.commands.explain import explain
@@ -24,7 +24,6 @@ from raftctl.cli.commands.history import history
 from raftctl.cli.commands.inventory import inventory
 from raftctl.cli.commands.logs import logs
 from raftctl.cli.commands.maintenance import pause, resume
-from raftctl.cli.commands.playbooks import playbooks
 from raftctl.cli.commands.restart import restart
 from raftctl.cli.commands.status import status
 from raftctl.cli.commands.web import web

@@ -23,7 +23,7 @@ from raftctl.bootstrap.credentials import cluster_ca
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair
 from raftctl.bootstrap.existing_cluster import current_state
-from raftctl.bootstrap.renewal import write_pair
+from raftctl.bootstrap.set_up import write_pair
 from raftctl.client.api import ApiClient
 from raftctl.client.dial import dial_either_way
 from raftctl.client.waiting import wait_until_used

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap import host_plan, original_settings, undo
+from raftctl.bootstrap import set_up, undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster
@@ -18,8 +18,8 @@ from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import Credentials
-from raftctl.bootstrap.errant_repair import harmless_among
 from raftctl.bootstrap.receivers import check_receivers
+from raftctl.bootstrap.seed import harmless_among
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, install, remove_old_controller, start, stop_units
@@ -142,7 +142,7 @@ class Newcomer:
         if found.config is None or found.config.member.uid != uid:
             remove_old_controller(self.host, runs=found.config is not None)
             found = msgspec.structs.replace(found, config=None, controller_active=False)
-        plan = host_plan.plan_host(
+        plan = set_up.plan_host(
             self._cluster,
             self.host,
             found,
@@ -164,7 +164,7 @@ class Newcomer:
         server = ServerChange(plan, admin_endpoint(self.host, self._cluster.admin, self._admin_password), progress)
         try:
             server.begin()
-            original_settings.record(plan, None)
+            undo.record(plan, None)
             server.configure(is_idle=True)
             if plan.restart:
                 server.restart()

@@ -9,7 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from raftctl.hosts.local import LocalHost
-from raftctl.operations import restart_host
+from raftctl.operations import restart
 
 LISTEN = "import socket; s = socket.socket(socket.AF_UNIX); s.bind('socket'); s.listen(9); print(); open(0).read()"
 
@@ -20,18 +20,16 @@ def test_a_program_that_a_package_has_replaced_gives_a_warning(tmp_path: Path, m
     shutil.copy(sys.executable, program)
     monkeypatch.chdir(tmp_path)  # the path of a socket must be short
     host = SimpleNamespace(name="db2", mysql_socket="socket")
-    monkeypatch.setattr(restart_host, "located", lambda _: host)
-    monkeypatch.setattr(restart_host, "reach", lambda _: LocalHost("db2"))
-    monkeypatch.setattr(restart_host, "startup_error", lambda *_: None)
-    monkeypatch.setattr(restart_host.Mysqld, "_variables", lambda *_: {"basedir": "/nowhere", "admin_port": "33062"})
+    monkeypatch.setattr(restart, "located", lambda _: host)
+    monkeypatch.setattr(restart, "reach", lambda _: LocalHost("db2"))
+    monkeypatch.setattr(restart, "startup_error", lambda *_: None)
+    monkeypatch.setattr(restart.Mysqld, "_variables", lambda *_: {"basedir": "/nowhere", "admin_port": "33062"})
     command = [program, "-uc", LISTEN, "--no-defaults"]
     environment = {"PYTHONHOME": sys.base_prefix, "LD_LIBRARY_PATH": f"{sys.base_prefix}/lib"}
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as server:
-        monkeypatch.setattr(
-            restart_host, "services_of", lambda _: SimpleNamespace(main_pid=lambda *_, **__: server.pid)
-        )
+        monkeypatch.setattr(restart, "services_of", lambda _: SimpleNamespace(main_pid=lambda *_, **__: server.pid))
         assert server.stdout.readline() == b"\n"
-        mysqld = restart_host.Mysqld(host)
+        mysqld = restart.Mysqld(host)
         assert mysqld.check(None, is_down=False) is None
         Path(shutil.copy(program, tmp_path / "new")).replace(program)
         assert "upgrade" in mysqld.check(None, is_down=False)

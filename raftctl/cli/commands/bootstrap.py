@@ -1,4 +1,4 @@
-"""`raftctl bootstrap`: set up a cluster on hosts with MySQL."""
+"""`raftctl bootstrap`, `doctor` and `playbooks`: set up a cluster on hosts with MySQL."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+import typer
+
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.shipped import SHARE
 from raftctl.cli.views.advised import with_selection, wrapped
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import console, emit, line, result, say_where
 from raftctl.controller.process.log_lines import printable
-from raftctl.errors import NoQuorumError, RefusedError
+from raftctl.errors import NoQuorumError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.bootstrap.checks.finding import Finding
     from raftctl.inventory.model import ClusterInventory
-
-if TYPE_CHECKING:
-    from raftctl.bootstrap.checks.finding import Finding
 
 _TEXT_WIDTH_MIN = 22
 
@@ -103,9 +103,6 @@ def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> 
         raise NoQuorumError(f"cannot reach any host of {cluster.name}", causes=causes, hint=silent[0].fix)
 
 
-# `raftctl doctor`: run the checks of `bootstrap`.
-
-
 @with_options
 def doctor(options: Options) -> None:
     """Check hosts and MySQL servers, and suggest fixes.
@@ -155,3 +152,25 @@ def _show(findings: list[Finding]) -> None:
         row(finding.severity, finding.host, finding.check, finding.what)
         if finding.fix:
             row("", "", "", f"-> {with_selection(finding.fix)}")
+
+
+@with_options
+def playbooks(options: Options) -> None:
+    """Print the directory of the Ansible playbooks.
+
+    Its README.md describes them. The docs and inventory.example.yaml are beside it.
+
+    Example: raftctl playbooks
+    """
+    directory = (SHARE / "playbooks").resolve()
+    if not directory.is_dir():
+        raise UsageError(
+            "this installation has no playbooks: `raftctl bootstrap` does not copy them to the hosts",
+            hint="run this command on the machine where you ran `raftctl bootstrap`",
+        )
+    if options.output is Output.TABLE:
+        typer.echo(directory)  # never wrapped: shells read it
+    else:
+        emit(
+            {"directory": str(directory), "playbooks": sorted(p.name for p in directory.glob("*.yml"))}, options.output
+        )

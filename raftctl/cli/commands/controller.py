@@ -113,7 +113,7 @@ def give_back(
     config: Config, primary: Annotated[bool, typer.Option("--primary", help="This server stays the primary.")] = False
 ) -> None:
     """Give mysqld the values that it had before bootstrap. The controller must be stopped."""
-    from raftctl.bootstrap.original_settings import give_back as restore
+    from raftctl.bootstrap.undo import give_back as restore
 
     restore(config, is_primary=primary)
 

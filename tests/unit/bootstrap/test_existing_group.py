@@ -8,8 +8,7 @@ import pytest
 from raftctl.bootstrap.checks.finding import Finding, Severity
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.existing_group import GroupRefusal, find_group, kept_priorities, kept_settings
-from raftctl.bootstrap.primary import choose_primary
+from raftctl.bootstrap.primary import GroupRefusal, choose_primary, find_group, kept_priorities, kept_settings
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine, Settings

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import msgspec
 
-from raftctl.bootstrap.errant_repair import find_harmless
+from raftctl.bootstrap.seed import find_harmless
 from raftctl.controller.watchers.errant_repair import HarmlessWatch, proof_mark
 from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.connection.errors import StatementTimeout

@@ -11,7 +11,7 @@ import pytest
 
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import Credentials, prepare
-from raftctl.bootstrap.host_plan import HostPlan, controller_config, plan_host, write_files
+from raftctl.bootstrap.set_up import HostPlan, controller_config, plan_host, write_files
 from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory

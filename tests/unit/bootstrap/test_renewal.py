@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.bootstrap import renewal
+from raftctl.bootstrap import set_up
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, bundle, create_authority, issue_node, uid_in
 from raftctl.errors import RefusedError
@@ -39,7 +39,7 @@ def ended(
     """Return the hosts to renew if only db1 has a controller, with these certificates."""
     facts = {name: HostFacts(name=name) for name in ("db2", "db3")}
     facts["db1"] = HostFacts(name="db1", config=configuration(node=node), certificate=own, authorities=trusted)
-    found = renewal.hosts_to_renew(inventory(tmp_path), facts, authority, cluster_id, now=NOW)
+    found = set_up.hosts_to_renew(inventory(tmp_path), facts, authority, cluster_id, now=NOW)
     return [host.name for host in found]
 
 

@@ -8,7 +8,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from raftctl.bootstrap import read_only_window, server_change, undo
+from raftctl.bootstrap import server_change, undo
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.mysql.connection.errors import LockWaitTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.replication import existing_setup
@@ -94,7 +94,7 @@ def test_semi_sync_works_again_if_the_old_plugins_cannot_be_put_back():
 def test_a_replica_replaces_its_plugins_with_sessions_from_before_the_pause(monkeypatch):
     monkeypatch.setattr(existing_setup, "set_plugins", set_plugins := MagicMock())
     primary, replica = Server("db1", is_replica=False), Server("db2")
-    with read_only_window.connected([primary, replica]):
+    with server_change.connected([primary, replica]):
         primary.replace_plugins(primary)
         replica.replace_plugins(replica)
     replica.replace_plugins(replica)
