@@ -1,4 +1,6 @@
-"""Plan the changes to all mysqlds of a cluster: which are restarted, and what the DBA must know. No I/O."""
+"""Plan the changes to all mysqlds of a cluster: which are restarted, and what the DBA must know.
+
+`doctor` and `bootstrap` share this, so they agree. Changes nothing."""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from raftctl.bootstrap.checks.service import check_apparmor
 from raftctl.bootstrap.checks.startup import startup_error
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.primary import FirstPrimary, choose_primary, read_sources_last
-from raftctl.bootstrap.seed import find_harmless, harmless_among
+from raftctl.bootstrap.seed import find_empty_errant, without_row_changes
 from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster.gtid import GTIDSet
@@ -120,9 +122,6 @@ def _findings(plan: ServerPlan, *, is_primary: bool, is_needed: bool, is_member:
         yield passed(name, "settings", "correct")
 
 
-# Plan a new cluster on its servers. `doctor` and `bootstrap` share this, so they agree. Changes nothing.
-
-
 def find_primary(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secrets: Secrets) -> FirstPrimary:
     """Choose the first primary, with fresh GTIDs. Raises RefusedError, MySQLError."""
     servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}
@@ -137,15 +136,15 @@ def find_primary(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secr
             return gtid_executed(conn)
 
     fresh = read_sources_last(servers, executed)
-    harmless = find_harmless(fresh, lambda name, suspects: harmless_among(login(name), suspects))
-    for name, gtids in harmless.items():
+    empty_errant = find_empty_errant(fresh, lambda name, suspects: without_row_changes(login(name), suspects))
+    for name, gtids in empty_errant.items():
         fresh[name] = msgspec.structs.replace(fresh[name], gtid_executed=fresh[name].gtid_executed - gtids)
     first = choose_primary(cluster.hosts, fresh, in_group=cluster.engine is Engine.GROUP)
     # A working replica has in its relay log what the primary may have purged.
     working = {name for name, found in facts.items() if found.state is not None and found.state.replicates}
     seeds = tuple(name for name in first.seeds if name not in working)
-    kept = {name: gtids for name, gtids in harmless.items() if name not in (first.name, *seeds, *first.resets)}
-    return msgspec.structs.replace(first, seeds=seeds, harmless=kept)
+    kept = {name: gtids for name, gtids in empty_errant.items() if name not in (first.name, *seeds, *first.resets)}
+    return msgspec.structs.replace(first, seeds=seeds, empty_errant=kept)
 
 
 def is_in_use(facts: Mapping[str, HostFacts], first: FirstPrimary) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -31,21 +32,17 @@ from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
 from raftctl.planner.fault_tolerance import outlook_of_answers
 from raftctl.status.build import build_status
 from raftctl.status.model import ClusterStatus, IssueCode
-from raftctl.waiting import poll
+from raftctl.waiting import Deadline, wait_until
 
 _API_SECONDS: Final = 2.0
 _READ_ONLY_SECONDS: Final = 10.0
 _PAUSE_SECONDS: Final = 3.0
 
 
-def find_leader(api: ApiClient, members: Mapping[str, Member]) -> MemberFacts | str:
+def leader_among(answers: Mapping[str, MemberFacts | str]) -> MemberFacts | str:
     """Return the Raft leader's report about itself, or a text that says why there is none.
 
     Ignores a leader that has not applied its whole log yet, because its cluster state may lack decisions."""
-    return _leader(api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts))
-
-
-def _leader(answers: Mapping[str, MemberFacts | str]) -> MemberFacts | str:
     for facts in answers.values():
         if not isinstance(facts, str) and facts.raft.state == "leader":
             if 0 < facts.raft.applied_index == facts.raft.log_index:
@@ -58,21 +55,13 @@ def _leader(answers: Mapping[str, MemberFacts | str]) -> MemberFacts | str:
 
 def wait_for_leader(api: ApiClient, members: Mapping[str, Member], *, timeout: float) -> MemberFacts:
     """Return the leader's facts. Raises NoQuorumError after `timeout` seconds."""
-    answers: dict[str, MemberFacts | str] = {}
-
-    def ask() -> MemberFacts | str:
-        answers.update(api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts))
-        return _leader(answers)
-
-    found = poll(ask, timeout=timeout)
-    if isinstance(found, str):
-        silent = [of_member(name, answer) for name, answer in answers.items() if isinstance(answer, str)]
-        raise NoQuorumError(
-            f"no leader is ready after {timeout:g} s",
-            causes=[found, *silent],
-            hint="see `raftctl logs`; then run the same command again",
-        )
-    return found
+    for _ in Deadline(timeout).tries():
+        answers = api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts)
+        if not isinstance(found := leader_among(answers), str):
+            return found
+    silent = [of_member(name, answer) for name, answer in answers.items() if isinstance(answer, str)]
+    hint = "see `raftctl logs`; then run the same command again"
+    raise NoQuorumError(f"no leader is ready after {timeout:g} s", causes=[str(found), *silent], hint=hint)
 
 
 def forget_installation(endpoint: Endpoint) -> None:
@@ -144,15 +133,13 @@ def refuse_writes(conn: Connection, name: str, *, timeout: float) -> None:
 
     Each attempt blocks new writes for up to a second. Writes continue between attempts. Raises RefusedError after
     `timeout` seconds."""
-    deadline = time.monotonic() + timeout
-    while not set_super_read_only(conn, timeout=_READ_ONLY_SECONDS):
-        if time.monotonic() >= deadline:
-            raise RefusedError(
-                f"{name} did not become read-only within {timeout:g} s: a statement was still running",
-                reason="long-statement",
-                hint=f"see SHOW PROCESSLIST on {name}. When the statement has ended, run the same command again",
-            )
-        time.sleep(_PAUSE_SECONDS)
+    attempt = partial(set_super_read_only, conn, timeout=_READ_ONLY_SECONDS)
+    if not wait_until(attempt, timeout=timeout, every=_PAUSE_SECONDS):
+        raise RefusedError(
+            f"{name} did not become read-only within {timeout:g} s: a statement was still running",
+            reason="long-statement",
+            hint=f"see SHOW PROCESSLIST on {name}. When the statement has ended, run the same command again",
+        )
 
 
 def adopt(
@@ -213,8 +200,7 @@ def wait_until_healthy(
 
     After `timeout` seconds, raises RaftctlError with `what` and the remaining problems."""
     problems: list[str] = []
-
-    def ask() -> ClusterStatus | str:
+    for _ in Deadline(timeout).tries():
         status = read_status(api, members)
         issues = [issue for issue in status.issues if (issue.code, issue.member) not in tolerated]
         # A single point of failure follows from other issues, and moves with the primary.
@@ -224,14 +210,6 @@ def wait_until_healthy(
         found = [f"{issue.member}: {issue.text}" if issue.member else issue.text for issue in issues]
         if found != problems:
             progress(f"waiting: {'; '.join(found)}")
-            problems[:] = found
-        return "not healthy"
-
-    status = poll(ask, timeout=timeout)
-    if isinstance(status, str):
-        raise RaftctlError(
-            f"{what} not healthy after {timeout:g} s",
-            causes=problems,
-            hint="see `raftctl status`; you can run the same command again",
-        )
-    return status
+            problems = found
+    hint = "see `raftctl status`; you can run the same command again"
+    raise RaftctlError(f"{what} not healthy after {timeout:g} s", causes=problems, hint=hint)

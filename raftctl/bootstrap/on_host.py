@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import json
 import sys
+from collections.abc import Sequence
 from typing import Final
 
 import raftctl
@@ -49,13 +50,20 @@ except HostError as error:
 """
 
 
-def run_on_host(host: InventoryHost, command: str, *arguments: str, data: bytes = b"") -> bytes:
-    """Run `raftctl controller COMMAND` on the host and return its output.
+def run_on_host(
+    host: InventoryHost,
+    command: str,
+    *arguments: str,
+    data: bytes = b"",
+    prefix: Sequence[str] = (),
+    timeout: float = COMMAND_SECONDS,
+) -> bytes:
+    """Run `raftctl controller COMMAND` on the host, after the words of `prefix`, and return its output.
 
     `data` is the command's standard input. Raises HostError."""
     program = [sys.executable, "-m", "raftctl"] if host.services else [runtime.PROGRAM]
-    argv = [*program, "controller", command, "--config", HostLayout(host.directory).config, *arguments]
-    return reach(host).run(argv, data=data, timeout=COMMAND_SECONDS).stdout
+    argv = [*prefix, *program, "controller", command, "--config", HostLayout(host.directory).config, *arguments]
+    return reach(host).run(argv, data=data, timeout=timeout).stdout
 
 
 def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:

@@ -58,7 +58,7 @@ class FirstPrimary(msgspec.Struct, frozen=True):
     """The member that becomes the first primary, and why.
 
     `seeds`: the members that copy its data with CLONE before they replicate. `resets`: servers without data; bootstrap
-    deletes the GTIDs that MySQL's installation left on them. `harmless`: the replicas' errant transactions that
+    deletes the GTIDs that MySQL's installation left on them. `empty_errant`: the replicas' errant transactions that
     changed no data."""
 
     name: str
@@ -67,7 +67,7 @@ class FirstPrimary(msgspec.Struct, frozen=True):
     resets: tuple[str, ...] = ()
     has_data: bool = True
     group: ExistingGroup | None = None  # the running MySQL group, if this server is already its primary
-    harmless: dict[str, GTIDSet] = {}
+    empty_errant: dict[str, GTIDSet] = {}
 
 
 def read_sources_last(servers: Mapping[str, ServerFacts], read: Callable[[str], GTIDSet]) -> dict[str, ServerFacts]:

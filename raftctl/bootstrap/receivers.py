@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import functools
-import sys
 from collections.abc import Iterator
 from typing import Final
 
 import msgspec
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed
-from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import HostFile
+from raftctl.bootstrap.on_host import run_on_host
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.cluster.codec import from_json
 from raftctl.controller.notifications.receivers import send_to_all
@@ -51,10 +50,8 @@ def _understood(wanted: Receivers) -> Receivers:
 
 def try_on(host: InventoryHost, timeout: float) -> dict[str, str | None]:
     """Let the host send a test message. Return the error of each of its receivers. Raises HostError."""
-    program = [*in_its_network(host, may_share=True), sys.executable, "-m", "raftctl"] if host.services else []
-    command = ["controller", "notify-test", "--config", HostLayout(host.directory).config]
-    done = reach(host).run([*(program or [runtime.PROGRAM]), *command], timeout=timeout)
+    output = run_on_host(host, "notify-test", prefix=in_its_network(host, may_share=True), timeout=timeout)
     try:
-        return from_json(done.stdout, dict[str, str | None])
+        return from_json(output, dict[str, str | None])
     except msgspec.DecodeError:
         raise HostError(f"{host.name}: raftctl did not print valid JSON") from None

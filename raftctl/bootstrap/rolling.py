@@ -5,7 +5,8 @@ never reaches the others."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from raftctl import __version__
@@ -16,8 +17,9 @@ from raftctl.client.waiting import wait_for_member
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member, Phase
 from raftctl.errors import RaftctlError
+from raftctl.runner.steps import Step
 from raftctl.status.model import ClusterStatus, Health, IssueCode
-from raftctl.waiting import poll
+from raftctl.waiting import wait_until
 
 _SETTLE_SECONDS: Final = 10.0
 _SILENT: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.NO_LEADER_CONTACT)
@@ -32,7 +34,7 @@ def change_in_turn(
     set_up: Callable[[HostPlan], None],
     progress: Callable[[str], None],
     timeout: float,
-) -> None:
+) -> Iterator[Step]:
     """Set up each host and restart its controller: first those that do not answer, last the primary's.
 
     A working controller stops only while all others answer, and the cluster has no problem that it did not have at the
@@ -41,10 +43,7 @@ def change_in_turn(
     if not pending:
         return
     # A failover that is under way ends soon. Problems that last must not keep a repair or a better release away.
-    poll(
-        lambda: "" if _is_unsettled(formation.read_status(api, members)) else None,
-        timeout=min(timeout, _SETTLE_SECONDS),
-    )
+    wait_until(lambda: not _is_unsettled(formation.read_status(api, members)), timeout=min(timeout, _SETTLE_SECONDS))
     before = formation.read_status(api, members)
     silent = [name for name in pending if any(i.member == name and i.code in _SILENT for i in before.issues)]
     # On a host that is not to be changed, these problems may come from an earlier run with the same release.
@@ -64,9 +63,8 @@ def change_in_turn(
             )
             name = next((name for name in pending if name != status.primary), next(iter(pending)))
         plan = pending.pop(name)
-        set_up(plan)
-        progress(f"restarting the controller of {name}")
-        start_units(plan.host, again=True)
+        yield Step(partial(set_up, plan))
+        yield Step(partial(start_units, plan.host, again=True), f"restarting the controller of {name}")
         if problem := wait_for_member(api, plan.host.member, timeout=timeout, problem=_other_program):
             rest = f"; {', '.join(pending)} unchanged" if pending else ""
             hint = f"see `raftctl logs {name}`; then run `raftctl bootstrap` again"

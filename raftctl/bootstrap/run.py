@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from functools import partial
 
 import msgspec
 
@@ -53,11 +53,13 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.server_config import When
-from raftctl.status.model import ClusterStatus
+from raftctl.runner.steps import Runner, Step, operation, plan_of
+from raftctl.waiting import Deadline
 
 TIMEOUT_SECONDS = 120.0
 MYSQLD_START_SECONDS = 20.0
 _POLL_SECONDS = 0.5
+_WAITING = "waiting until the cluster is healthy"
 _ACKS = "rpl_semi_sync_source_wait_for_replica_count"
 _CERTIFICATE_SECONDS = 15.0  # for a running controller to use a new certificate
 
@@ -79,14 +81,22 @@ def bootstrap(
     dry_run: bool = False,
     by: str = "raftctl",
     timeout: float = TIMEOUT_SECONDS,
+    runner: Runner | None = None,
 ) -> BootstrapReport:
     """Set up the cluster, or do what is missing, until it is healthy.
 
     Can be repeated. `progress` gets a line before each step. `by` is shown in the history. `timeout` is for each wait,
     in seconds. Raises PreflightError if a host fails the checks, RefusedError if no first primary can be chosen, and
-    other RaftctlErrors if a step fails."""
-    with contextlib.nullcontext() if dry_run else own_files.exclusive(cluster.credentials):
-        return _Bootstrap(cluster, progress, dry_run=dry_run, by=by, timeout=timeout).run()
+    other RaftctlErrors if a step fails. `runner`: from `begin`, if the caller has the lock already."""
+    with contextlib.nullcontext(runner) if runner else begin(cluster, dry_run=dry_run) as locked:
+        return _Bootstrap(cluster, progress, dry_run=dry_run, by=by, timeout=timeout).run(locked)
+
+
+def begin(cluster: ClusterInventory, *, dry_run: bool) -> contextlib.AbstractContextManager[Runner]:
+    """Lock the cluster for a bootstrap. Raises RaftctlError."""
+    if not (cluster.credentials / "secrets.json").exists():
+        require_odd_number(cluster)  # a new cluster: refuse before asking any host
+    return operation(cluster, "bootstrap", dry_run=dry_run)
 
 
 def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> list[Finding]:
@@ -128,7 +138,7 @@ def _examine_plan(
         return [failure(cluster.name, "primary", str(error), error.hint)]
     return [
         passed(cluster.name, "primary", f"{first.name}: {first.why}"),
-        *(passed(name, "data", _kept(gtids)) for name, gtids in first.harmless.items()),
+        *(passed(name, "data", _kept(gtids)) for name, gtids in first.empty_errant.items()),
         *plan_adoption(cluster, facts, secrets, first)[1],
     ]
 
@@ -150,21 +160,17 @@ class _Bootstrap:
         self._is_blocked = False  # a dry run cannot ask the controllers, because their certificates have expired
         self._report = BootstrapReport(cluster=cluster.name, dry_run=dry_run)
 
-    def run(self) -> BootstrapReport:
-        if not (self._cluster.credentials / "secrets.json").exists():
-            require_odd_number(self._cluster)  # a new cluster: refuse before asking any host
-        facts = self._check_hosts()
+    def run(self, runner: Runner) -> BootstrapReport:
+        facts = self._check_hosts(runner)
         if self._is_blocked:
             return self._report
         state = self._existing(facts)
         first, servers = self._plan_servers(facts, state)
-        members = with_uids(self._cluster.members(), self._known)
-        plans = self._plan_hosts(facts, members, servers)
-        self._note_plans(plans, facts, first, servers)
-        if self._report.dry_run:
-            self._report.primary = first.name if first else state.primary or "" if state else ""
-        else:
-            self._carry_out(plans, facts, members, first)
+        self._report.primary = first.name if first else state.primary or "" if state else ""
+        steps = list(self._steps(facts, first, servers))
+        self._note(plan_of(steps))
+        if not self._report.dry_run:
+            runner.run(steps, self._progress)
         return self._report
 
     def _plan_servers(
@@ -189,86 +195,64 @@ class _Bootstrap:
         self._report.warnings += [finding for finding in findings if finding.severity is Severity.WARN]
         return first, servers
 
-    def _plan_hosts(
-        self, facts: Mapping[str, HostFacts], members: Mapping[str, Member], servers: Mapping[str, ServerPlan]
-    ) -> list[HostPlan]:
-        for found in facts.values():
-            if found.is_new:
-                found.controller_active = False  # `remove_old_controller` first stops any controller that still runs
-                self._note([f"{found.name}: log of its former cluster deleted"] if found.has_log else [])
-        return [
-            plan_host(
-                self._cluster,
-                host,
-                facts[host.name],
-                self._credentials,
-                now=self._now,
-                members=members,
-                settings=self._settings,
-                server=servers.get(host.name),
-            )
-            for host in self._cluster.hosts
+    def _steps(
+        self, facts: Mapping[str, HostFacts], first: FirstPrimary | None, servers: Mapping[str, ServerPlan]
+    ) -> Iterator[Step]:
+        cluster, directory = self._cluster, self._cluster.credentials
+        new = [name for name, found in facts.items() if found.is_new]
+        for name in new:
+            facts[name].controller_active = False  # `remove_old_controller` first stops any controller that still runs
+        self._note(f"{name}: log of its former cluster deleted" for name in new if facts[name].has_log)
+        plan_for = partial(plan_host, cluster, now=self._now, members=self._members, settings=self._settings)
+        plans = [
+            plan_for(one, facts[one.name], self._credentials, server=servers.get(one.name)) for one in cluster.hosts
         ]
-
-    def _note_plans(
-        self,
-        plans: list[HostPlan],
-        facts: Mapping[str, HostFacts],
-        first: FirstPrimary | None,
-        servers: Mapping[str, ServerPlan],
-    ) -> None:
-        if self._new_files:
-            self._note([f"credentials written to {self._cluster.credentials}: {', '.join(self._new_files)}"])
-        for plan in sorted(plans, key=lambda plan: first is not None and plan.host.name == first.name):
-            self._note(plan.changes)
-        if first is not None:
-            self._note_first(first, servers[first.name] if is_in_use(facts, first) else None)
-
-    def _carry_out(
-        self,
-        plans: list[HostPlan],
-        facts: Mapping[str, HostFacts],
-        members: Mapping[str, Member],
-        first: FirstPrimary | None,
-    ) -> None:
-        new = [found.name for found in facts.values() if found.is_new]
-        if self._new_files:
-            self._progress(f"writing credentials to {self._cluster.credentials}")
-            own_files.save(self._cluster.credentials, self._new_files)
-        adoption = None
+        yield Step(
+            partial(own_files.save, directory, self._new_files),
+            f"writing credentials to {directory}",
+            plan=[f"credentials written to {directory}: {', '.join(self._new_files)}"],
+            is_done=lambda: not self._new_files,
+        )
+        in_order = sorted(plans, key=lambda plan: first is not None and plan.host.name == first.name)
+        changes = [line for plan in in_order for line in plan.changes]
         if first is None:
-            self._update(plans, members, new=new)
+            yield Step(partial(self._update, plans, new=new), plan=changes)
+            yield Step(self._wait_until_healthy, _WAITING)
         else:
-            adoption = Adoption(
-                self._cluster,
-                plans,
-                first,
-                new=new,
-                in_use=is_in_use(facts, first),
-                secrets=self._credentials.secrets,
-                admin_password=self._admin_password,
-                progress=self._progress,
-                by=self._by,
-                timeout=self._timeout,
-            )
-            adoption.run()
-        self._progress("waiting until the cluster is healthy")
-        try:
-            self._report.primary = self._healthy(members).primary or ""
-        except RaftctlError:
-            if adoption is not None:
+            in_use = is_in_use(facts, first)
+            changes += _describe_adoption(cluster, first, servers[first.name] if in_use else None)
+            yield Step(partial(self._adopt, plans, first, new=new, in_use=in_use), plan=changes)
+
+    def _adopt(self, plans: list[HostPlan], first: FirstPrimary, *, new: list[str], in_use: bool) -> Iterator[Step]:
+        secrets, password = self._credentials.secrets, self._admin_password
+        adoption = Adoption(
+            self._cluster, plans, first, new, in_use, secrets, password, self._progress, self._by, self._timeout
+        )
+
+        def wait() -> None:
+            try:
+                self._wait_until_healthy()
+            except RaftctlError:
                 adoption.require_writes()
-            raise
+                raise
 
-    def _healthy(self, members: Mapping[str, Member]) -> ClusterStatus:
+        yield from adoption.steps()
+        yield Step(wait, _WAITING)
+
+    def _wait_until_healthy(self) -> None:
         api = api_of(self._cluster)
-        return formation.wait_until_healthy(api, members, timeout=self._timeout, progress=self._progress)
+        status = formation.wait_until_healthy(api, self._members, timeout=self._timeout, progress=self._progress)
+        self._report.primary = status.primary or ""
 
-    def _check_hosts(self) -> dict[str, HostFacts]:
+    @property
+    def _members(self) -> dict[str, Member]:
+        return with_uids(self._cluster.members(), self._known)
+
+    def _check_hosts(self, runner: Runner) -> dict[str, HostFacts]:
         self._progress("checking the hosts")
         facts, findings = self._settled_facts()
         check_passwords(self._cluster, facts, self._credentials.secrets)
-        if self._renew_certificates(facts):
+        if self._renew_certificates(facts, runner):
             facts, findings = self._settled_facts()
         if failures(findings) and not self._is_blocked:
             raise PreflightError(findings)
@@ -276,7 +260,7 @@ class _Bootstrap:
         self._report.warnings = [finding for finding in findings if finding.severity is Severity.WARN]
         return facts
 
-    def _renew_certificates(self, facts: Mapping[str, HostFacts]) -> bool:
+    def _renew_certificates(self, facts: Mapping[str, HostFacts], runner: Runner) -> bool:
         """Replace expired certificates, even if a host fails its checks. True if any changed."""
         authority = self._credentials.authority
         cluster_id = self._credentials.secrets.cluster_id
@@ -298,7 +282,7 @@ class _Bootstrap:
             self._progress(f"{host.name}: writing a new certificate")
             set_up.renew(host, facts[host.name], authority, now=self._now)
 
-        waiting.on_all(work, hosts)
+        runner.run([Step(partial(waiting.on_all, work, hosts))], self._progress)
         api = api_of(self._cluster)
         for host in hosts:
             if facts[host.name].controller_active:
@@ -310,8 +294,7 @@ class _Bootstrap:
 
         Does not wait for a starting mysqld if another host has already failed the checks."""
         secrets = self._credentials.secrets
-        deadline = time.monotonic() + MYSQLD_START_SECONDS
-        while True:
+        for deadline in Deadline(MYSQLD_START_SECONDS).tries(_POLL_SECONDS):
             facts = gather_all(self._cluster, secrets, self._admin_password)
             cloning = [name for name, found in facts.items() if found.mysql is not None and found.mysql.cloning]
             silent = [name for name, found in facts.items() if found.mysql_error and not found.mysql_denied]
@@ -319,12 +302,12 @@ class _Bootstrap:
             failed = {finding.host for finding in failures(findings)} & facts.keys() - {*silent}
             if cloning:
                 self._progress(f"waiting for the copy of data to {', '.join(cloning)}")
-                deadline = time.monotonic() + RESTART_SECONDS_MAX
-            elif silent and not failed and time.monotonic() < deadline:
+                deadline.restart(RESTART_SECONDS_MAX)
+            elif silent and not failed and not deadline.has_passed:
                 self._progress(f"waiting for mysqld of {', '.join(silent)}")
             else:
-                return facts, findings
-            time.sleep(_POLL_SECONDS)
+                break
+        return facts, findings
 
     def _existing(self, facts: Mapping[str, HostFacts]) -> ClusterState | None:
         """Return the state of the cluster if it exists.
@@ -353,7 +336,7 @@ class _Bootstrap:
             ]
         return state
 
-    def _update(self, plans: list[HostPlan], members: Mapping[str, Member], *, new: Collection[str]) -> None:
+    def _update(self, plans: list[HostPlan], *, new: Collection[str]) -> Iterator[Step]:
         """Bring the hosts of an existing cluster up to date."""
         cluster, secrets, api = self._cluster, self._credentials.secrets, api_of(self._cluster)
 
@@ -374,47 +357,50 @@ class _Bootstrap:
 
         waiting.on_all(work, [plan for plan in plans if plan.changes and not plan.restart])
         running = [plan for plan in plans if plan.restart]
-        change_in_turn(api, cluster.members(), running, set_up=work, progress=self._progress, timeout=self._timeout)
+        members = self._members
+        yield from change_in_turn(api, members, running, set_up=work, progress=self._progress, timeout=self._timeout)
         self._progress("waiting for the controllers to elect a leader")
         if formation.wait_for_leader(api, members, timeout=self._timeout).state.phase is Phase.UNINITIALIZED:
             raise RaftctlError("an earlier bootstrap did not initialize the cluster", hint="run the same command again")
         for plan in plans:
             if (server := server_of(plan)) and server.plan.restart:
                 if all(change.when is not When.RESTART for change in server.plan.changes):  # else it cannot be healthy
-                    self._healthy(members)
-                server.restart(is_managed=True)
+                    self._wait_until_healthy()
+                yield Step(partial(server.restart, is_managed=True))
                 waiting.wait_for_member(api, plan.host.member, timeout=self._timeout, problem=_restart_pending)
-
-    def _note_first(self, first: FirstPrimary, in_use: ServerPlan | None) -> None:
-        """`in_use`: the plan for the first primary, if applications may depend on it."""
-        self._note(f"{name}: GTIDs from its installation deleted" for name in first.resets)
-        self._note(f"{name}: data replaced by a copy of {first.name}'s" for name in first.seeds)
-        self._note(f"{name}: {_kept(gtids)}" for name, gtids in first.harmless.items())
-        if in_use is not None and in_use.restart:
-            reasons = "; ".join(f"{one}, so that {one.why}" for one in in_use.changes if one.when is When.RESTART)
-            self._note([f"{first.name}: its restart disconnects the applications, but cannot wait: {reasons}"])
-        if in_use is not None and first.group is None:
-            state = in_use.server.state
-            acks = durability.required_acks(self._cluster.settings, data_names(self._cluster.hosts))
-            self._note([f"{first.name}: read-only for a moment; then the replicas use raftctl's account and TLS"])
-            waits = state.variables[_ACKS] if state.is_on("rpl_semi_sync_source_enabled") else "0"
-            self._note([f"{first.name}: {_ACKS}: {waits} -> {acks}"] if waits != str(acks) else [])
-        self._note([f"cluster initialized with {first.name} as primary: {first.why}"])
-        if vip := self._cluster.settings.vip_address:
-            self._note([f"{first.name}: holds the VIP {vip}, which moves with the primary from now on"])
-        if self._cluster.engine is not Engine.GROUP:
-            settings = self._cluster.settings
-            meaning = durability.describe(settings, data_names(self._cluster.hosts))
-            self._note([f"{meaning} (durability_policy: {settings.durability_policy})"])
-            if durability.required_acks(settings, data_names(self._cluster.hosts)):
-                self._note([f"{durability.describe_storage(settings)} (acknowledge_from: {settings.acknowledge_from})"])
 
     def _note(self, lines: Iterable[str]) -> None:
         self._report.changed += lines
 
 
-def _kept(harmless: GTIDSet) -> str:
-    return f"errant transactions that changed no data need no rebuild: {harmless}"
+def _describe_adoption(cluster: ClusterInventory, first: FirstPrimary, in_use: ServerPlan | None) -> Iterator[str]:
+    """`in_use`: the plan for the first primary, if applications may depend on it."""
+    settings = cluster.settings
+    acks = durability.required_acks(settings, data_names(cluster.hosts))
+    yield from (f"{name}: GTIDs from its installation deleted" for name in first.resets)
+    yield from (f"{name}: data replaced by a copy of {first.name}'s" for name in first.seeds)
+    yield from (f"{name}: {_kept(gtids)}" for name, gtids in first.empty_errant.items())
+    if in_use is not None and in_use.restart:
+        reasons = "; ".join(f"{one}, so that {one.why}" for one in in_use.changes if one.when is When.RESTART)
+        yield f"{first.name}: its restart disconnects the applications, but cannot wait: {reasons}"
+    if in_use is not None and first.group is None:
+        state = in_use.server.state
+        yield f"{first.name}: read-only for a moment; then the replicas use raftctl's account and TLS"
+        waits = state.variables[_ACKS] if state.is_on("rpl_semi_sync_source_enabled") else "0"
+        if waits != str(acks):
+            yield f"{first.name}: {_ACKS}: {waits} -> {acks}"
+    yield f"cluster initialized with {first.name} as primary: {first.why}"
+    if vip := cluster.settings.vip_address:
+        yield f"{first.name}: holds the VIP {vip}, which moves with the primary from now on"
+    if cluster.engine is not Engine.GROUP:
+        meaning = durability.describe(settings, data_names(cluster.hosts))
+        yield f"{meaning} (durability_policy: {settings.durability_policy})"
+        if acks:
+            yield f"{durability.describe_storage(settings)} (acknowledge_from: {settings.acknowledge_from})"
+
+
+def _kept(empty_errant: GTIDSet) -> str:
+    return f"errant transactions that changed no data need no rebuild: {empty_errant}"
 
 
 def _restart_pending(facts: MemberFacts) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
 from collections.abc import Callable, Mapping
 from functools import reduce
 from typing import Final
@@ -40,7 +39,7 @@ from raftctl.mysql.replication import replica as replication
 from raftctl.mysql.replication.clone import AfterClone, CloneProgress, clone_from, clone_progress
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
-from raftctl.waiting import poll
+from raftctl.waiting import Deadline, poll
 
 CLONE_SECONDS_MAX: Final = 24 * 3600.0  # enough for 500 GB at 6 MB/s
 RESTART_SECONDS_MAX: Final = 600.0  # mysqld opens the copied tablespaces and recovers
@@ -78,8 +77,8 @@ def catch_up(
     """Wait until the replica is connected, and less than half a second behind.
 
     Raises RefusedError if its replication stops, or if it gets no closer for `timeout` seconds."""
-    smallest, deadline, said = float("inf"), time.monotonic() + timeout, time.monotonic()
-    while True:
+    smallest, quiet = float("inf"), Deadline(_PROGRESS_SECONDS)
+    for deadline in Deadline(timeout).tries(0.02):
         target = gtid_executed(source)
         is_close = replication.wait_applied(replica, target, timeout=_LAG_SECONDS_MAX)
         seen = observe(replica)
@@ -92,14 +91,13 @@ def catch_up(
             return
         what = channel.receiver_error or f"it is {gap} transactions behind"
         if gap < smallest:
-            smallest, deadline = gap, time.monotonic() + timeout
-        elif time.monotonic() >= deadline:
-            hint = "commits would wait for it. Run the same command again when there are fewer writes"
-            raise RefusedError(f"{name} does not catch up: {what}", reason="lagging", hint=hint)
-        if time.monotonic() - said >= _PROGRESS_SECONDS:
-            said = time.monotonic()
+            smallest = gap
+            deadline.restart(timeout)
+        if quiet.has_passed:
+            quiet.restart(_PROGRESS_SECONDS)
             progress(f"waiting: {name}: {what}")
-        time.sleep(0.02)
+    hint = "commits would wait for it. Run the same command again when there are fewer writes"
+    raise RefusedError(f"{name} does not catch up: {what}", reason="lagging", hint=hint)
 
 
 def trusted_source(host: InventoryHost, source: InventoryHost, secrets: Secrets) -> Source:
@@ -165,7 +163,7 @@ def _report(name: str, endpoint: Endpoint, done: threading.Event, progress: Call
             progress(f"waiting: {name}: {state.stage.lower()} {percent} % of {state.bytes_estimated >> 20} MiB")
 
 
-def harmless_among(login: Endpoint, suspects: GTIDSet) -> GTIDSet:
+def without_row_changes(login: Endpoint, suspects: GTIDSet) -> GTIDSet:
     """Return those of a server's transactions `suspects` that its binary log proves harmless. Raises MySQLError."""
     if not suspects:
         return suspects
@@ -173,7 +171,9 @@ def harmless_among(login: Endpoint, suspects: GTIDSet) -> GTIDSet:
         return prove(conn, suspects, timeout=SEARCH_SECONDS).gtids
 
 
-def find_harmless(servers: Mapping[str, ServerFacts], examine: Callable[[str, GTIDSet], GTIDSet]) -> dict[str, GTIDSet]:
+def find_empty_errant(
+    servers: Mapping[str, ServerFacts], examine: Callable[[str, GTIDSet], GTIDSet]
+) -> dict[str, GTIDSet]:
     """Return the harmless errant transactions of each replica that has some. `examine(name, suspects)` proves them.
 
     An empty transaction hides whatever else gets its GTID. So one with another server's UUID counts only if that server
@@ -193,7 +193,7 @@ def find_harmless(servers: Mapping[str, ServerFacts], examine: Callable[[str, GT
     return {name: gtids for name, gtids in proven.items() if gtids}
 
 
-def announce_harmless(host: InventoryHost, login: Endpoint, gtids: GTIDSet) -> None:
+def announce_empty_errant(host: InventoryHost, login: Endpoint, gtids: GTIDSet) -> None:
     """Give the proof to the host's controller before it starts: a restart may have purged the evidence."""
     with log_in(login) as conn:
         name, content = proof_mark(variables.read(conn, "server_uuid"), variables.gtid_executed(conn), gtids)

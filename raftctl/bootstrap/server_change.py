@@ -14,14 +14,14 @@ from typing import Final
 from raftctl.bootstrap.checks.startup import printed_options, replace_file
 from raftctl.bootstrap.formation import refuse_writes
 from raftctl.bootstrap.install.mysqld_options import overridden
-from raftctl.bootstrap.seed import harmless_among
+from raftctl.bootstrap.seed import without_row_changes
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in
 from raftctl.client.waiting import on_all
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import reach, services_of
-from raftctl.hosts.services import Unit, pause
+from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
@@ -30,13 +30,13 @@ from raftctl.mysql.replication import existing_setup, replica
 from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.server_config import When
 from raftctl.mysql.write_gate import WriteGate, write_gate
+from raftctl.waiting import Deadline
 
 RESTART_SECONDS: Final = 3600.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
 SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
-_DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start
+_DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start; the pre-start check takes 20 s
 _FOR_EVER_MS: Final = 3_600_000  # with such a timeout, a DBA wants no fallback to asynchronous replication
 _STARTS_MAX: Final = 3
-_POLL_SECONDS: Final = 0.1
 _SHOWN_LENGTH_MAX: Final = 1024  # SHOW VARIABLES cuts longer values
 _HEAD_START_SECONDS: Final = 0.02
 _STEP_SECONDS: Final = 10.0  # writes are stopped meanwhile
@@ -54,7 +54,7 @@ class ServerChange:
         self.host = plan.server.host
         self.before = plan.server.state
         self.is_copy = False  # a CLONE has begun to replace its data, which cannot be undone
-        self.harmless = GTIDSet()  # its errant transactions that changed no data
+        self.empty_errant = GTIDSet()  # its errant transactions that changed no data
         self._login = login
         self._progress = progress
         self._written: list[FileChange] = []
@@ -210,27 +210,18 @@ class ServerChange:
                 except MySQLError as error:
                     self._progress(f"{self.host.name}: {name} is back at its configured value: {error}")
 
-    @contextlib.contextmanager
-    def _restarted(self) -> Iterator[Connection]:
+    def _restarted(self) -> Connection:
         services, self.is_down = services_of(self.host), True
+        what = f"{self.host.name}: mysqld does not start"
         try:
             services.restart(Unit.MYSQLD, timeout=RESTART_SECONDS)
+            for _ in while_starting(partial(services.main_pid, Unit.MYSQLD, timeout=CALL_SECONDS), RESTART_SECONDS):
+                if (conn := self._answering()) is not None:
+                    self.is_down = False
+                    return conn
         except HostError as error:
-            raise HostError(
-                f"{self.host.name}: mysqld does not start", causes=[error], hint=self._where_to_look()
-            ) from None
-        began = last_seen = time.monotonic()
-        processes: set[int] = set()
-        while (conn := self._answering()) is None:
-            if pid := services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS):
-                last_seen = time.monotonic()
-                processes.add(pid)
-            deadline = min(began + RESTART_SECONDS, last_seen + _DOWN_SECONDS) if len(processes) < _STARTS_MAX else 0.0
-            what = f"{self.host.name}: mysqld does not start"
-            pause(deadline, what, hint=self._where_to_look(), seconds=_POLL_SECONDS)
-        self.is_down = False
-        with conn:
-            yield conn
+            raise HostError(what, causes=[error], hint=self._where_to_look()) from None
+        raise HostError(what, hint=self._where_to_look())
 
     def _answering(self) -> Connection | None:
         try:
@@ -256,14 +247,14 @@ class ServerChange:
             if not (is_detached or is_opened):
                 with primary.connect() as conn:
                     source = observe(conn)
-                extra = seen.holds - source.gtid_executed - source.gtid_owned - self.harmless
+                extra = seen.holds - source.gtid_executed - source.gtid_owned - self.empty_errant
                 try:  # such as a new FLUSH
-                    self.harmless |= harmless_among(self._login, extra.restrict(seen.server_uuid))
+                    self.empty_errant |= without_row_changes(self._login, extra.restrict(seen.server_uuid))
                 except MySQLError as error:
                     what = f"{self.host.name} has transactions that {primary.host.name} lacks, and may have taken over"
                     hint = f"look at {extra} in its binary log: raftctl could not"
                     raise RefusedError(what, reason="other-primary", causes=[error], hint=hint) from None
-                if extra <= self.harmless:
+                if extra <= self.empty_errant:
                     return
             what = f"{self.host.name} seems to have taken over from {primary.host.name}"
             raise RefusedError(what, reason="other-primary", hint="stop the tool that did this")
@@ -347,6 +338,23 @@ class ServerChange:
             replace_file(reach(self.host), file.path, file.old)
 
 
+def while_starting(new_pid: Callable[[], int | None], timeout: float) -> Iterator[int | None]:
+    """For `timeout` seconds, yield mysqld's new process, None while it has none. The caller tries whether it answers.
+
+    Raises HostError as soon as it is clear that mysqld does not start."""
+    processes: set[int] = set()
+    absent = Deadline(_DOWN_SECONDS)
+    for _ in Deadline(timeout).tries():
+        yield (pid := new_pid())
+        if pid:
+            absent.restart(_DOWN_SECONDS)
+            processes.add(pid)
+        if len(processes) >= _STARTS_MAX:
+            raise HostError("it ends after each start")
+        if absent.has_passed:
+            raise HostError(f"no new process has run for {_DOWN_SECONDS:g} s")
+
+
 @contextlib.contextmanager
 def connected(servers: Iterable[ServerChange]) -> Iterator[dict[ServerChange, Connection]]:
     """Log in to the servers. Through SSH that takes long, so do it before writes stop."""
@@ -354,7 +362,7 @@ def connected(servers: Iterable[ServerChange]) -> Iterator[dict[ServerChange, Co
         yield {server: stack.enter_context(server.prepared()) for server in servers}
 
 
-def change_over(
+def switch_plugins_and_logins(
     connections: Mapping[ServerChange, Connection],
     primary: ServerChange,
     replicas: Sequence[ServerChange],

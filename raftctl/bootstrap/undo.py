@@ -12,7 +12,7 @@ import msgspec
 
 from raftctl.bootstrap.checks.startup import read_startup, replace_file
 from raftctl.bootstrap.install.mysqld_options import OWN_PART, is_own, same, without_include
-from raftctl.bootstrap.server_change import ServerChange, change_over, connected
+from raftctl.bootstrap.server_change import ServerChange, connected, switch_plugins_and_logins
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import HostPlan, start_units, stop_units, uninstall
 from raftctl.client.mysql_login import log_in
@@ -101,7 +101,7 @@ def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> No
     if any(server.has_other_generation() for server in (primary, *replicas)):
         with connected(one for one in (primary, *replicas) if not one.is_copy) as connections:
             primary.close(connections[primary], timeout=_READ_ONLY_SECONDS)
-            change_over(connections, primary, replicas, back=True)
+            switch_plugins_and_logins(connections, primary, replicas, back=True)
 
 
 def _state(server: ServerChange) -> str:
@@ -135,7 +135,7 @@ class EarlierValues(msgspec.Struct, frozen=True, kw_only=True):
     primary_persisted: bool = False  # its semi-sync was switched on with SET PERSIST
 
 
-def record(plan: ServerPlan, primary: existing_setup.RunState | None) -> None:
+def record_settings(plan: ServerPlan, primary: existing_setup.RunState | None) -> None:
     """Store the values on the server's host, unless an interrupted bootstrap has stored them. Raises HostError."""
     host, state = plan.server.host, plan.server.state
     machine, layout = reach(host), HostLayout(host.directory)
@@ -159,7 +159,7 @@ def _of_source(state: existing_setup.RunState) -> dict[str, str]:
     return {name: value for name, value in state.variables.items() if name.startswith(_SOURCE)}
 
 
-def give_back(config_path: Path, *, is_primary: bool) -> None:
+def restore_settings(config_path: Path, *, is_primary: bool) -> None:
     """Restore the DBA's values on this host, whose controller has stopped. Raises RaftctlError.
 
     The option file keeps what replication needs, and keeps a replica read-only. Can be repeated."""

@@ -16,6 +16,7 @@ import raftctl
 from raftctl import hosts
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import HostFile, read_platform
+from raftctl.bootstrap.on_host import run_on_host
 from raftctl.cluster import vip as rules
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.state import Settings
@@ -92,9 +93,7 @@ def interface_files(host: InventoryHost) -> list[HostFile]:
 
 def leave_for_good(host: InventoryHost) -> None:
     """Let the host keep the VIP after its controller has stopped, or get it back."""
-    program = [sys.executable, "-m", "raftctl"] if host.services else [runtime.PROGRAM]
-    command = ["controller", "leave-vip", "--take", "--config", HostLayout(host.directory).config]
-    reach(host).run([*in_its_network(host), *program, *command], timeout=COMMAND_SECONDS)
+    run_on_host(host, "leave-vip", "--take", prefix=in_its_network(host), timeout=COMMAND_SECONDS)
 
 
 def in_its_network(host: InventoryHost, *, may_share: bool = False) -> list[str]:

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from raftctl.cli.app import Output
 from raftctl.cli.views import render
+from raftctl.cli.views.progress import shown
 from raftctl.errors import RaftctlError, UsageError
+
+if TYPE_CHECKING:
+    from raftctl.runner.steps import Runner, Step
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Print the plan and change nothing.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
@@ -45,6 +49,23 @@ def approved(question: str, plan: Sequence[str], output: Output, *, dry_run: boo
     if not typer.confirm(question, err=True):
         raise RaftctlError("not confirmed: nothing was changed")
     return True
+
+
+def run_approved(
+    runner: Runner, question: str, steps: Sequence[Step], output: Output, *, dry_run: bool, yes: bool
+) -> bool:
+    """Run the steps if their plan is `approved`, and return whether it was."""
+    from raftctl.runner.steps import plan_of
+
+    if not approved(question, plan_of(steps), output, dry_run=dry_run, yes=yes):
+        return False
+    with shown() as progress:
+        runner.run(steps, progress)
+    return True
+
+
+def warn(text: str) -> None:
+    render.line(text, "yellow", label="warning: ", file=sys.stderr)
 
 
 def require_a_name(target: str | None) -> None:

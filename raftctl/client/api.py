@@ -24,6 +24,7 @@ from raftctl import tls
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.state import Member
 from raftctl.errors import HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
+from raftctl.waiting import Deadline
 
 T = TypeVar("T")
 M = TypeVar("M")
@@ -135,11 +136,11 @@ class ApiClient:
 
         Raises RefusedError if the cluster refuses, UsageError if the request names an unknown member, and NoQuorumError
         if no member answers."""
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         errors = []
         for name, member in members.items():
             try:
-                left = max(0.1, deadline - time.monotonic())
+                left = max(0.1, deadline.left)
                 answer = self.call(member, "GET", path, timeout=min(ONE_ANSWER_SECONDS, left))
                 if answer.status == http.HTTPStatus.OK:
                     return decode(answer.body, kind)
@@ -165,10 +166,10 @@ class ApiClient:
         cluster refuses, UsageError if the request names an unknown member, NoQuorumError if no member can decide, and
         RaftctlError if the outcome is unknown. In the last case the request is not repeated, because it may have been
         carried out."""
-        began = time.monotonic()
+        deadline, election = Deadline(timeout), Deadline(LEADER_SECONDS)
         data, errors, waiting = to_json(body), dict[str, str](), list(members)
-        while waiting and (left := began + timeout - time.monotonic()) > 0:
-            name = waiting.pop(0)
+        while waiting and not deadline.has_passed:
+            name, left = waiting.pop(0), deadline.left
             if name in errors:
                 time.sleep(ASK_AGAIN_SECONDS)
             try:
@@ -191,7 +192,7 @@ class ApiClient:
                     raise _refused(answer)
                 refusal = _refusal(answer)
                 errors[name] = refusal.text
-                if refusal.leader in members and time.monotonic() < began + LEADER_SECONDS:
+                if refusal.leader in members and not election.has_passed:
                     waiting = list(dict.fromkeys([refusal.leader, *waiting, name]))
         raise NoQuorumError(
             "no controller handled the request",
@@ -212,16 +213,16 @@ class ApiClient:
         """Send one request to one member. Raises CallError.
 
         `timeout` limits the whole call, `connect_timeout` the attempt to connect, in seconds."""
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         place = (member.name, member.api)
         idle = self._idle.pop(place, None) if method == "GET" else None
         if idle:
             try:
                 return self._ask(idle, place, method, path, body, timeout, deadline)
             except CallError:  # the controller closes idle connections: connect again
-                if time.monotonic() >= deadline:
+                if deadline.has_passed:
                     raise
-        connection = self._connect(member, min(connect_timeout or timeout, max(0.001, deadline - time.monotonic())))
+        connection = self._connect(member, min(connect_timeout or timeout, deadline.left))
         return self._ask(connection, place, method, path, body, timeout, deadline)
 
     def _ask(
@@ -232,7 +233,7 @@ class ApiClient:
         path: str,
         body: bytes | None,
         timeout: float,
-        deadline: float,
+        deadline: Deadline,
     ) -> Answer:
         """Send the request, and keep the connection if it can be used again. Raises CallError."""
         with contextlib.ExitStack() as undo:
@@ -289,11 +290,11 @@ def in_parallel(members: Mapping[str, M], ask: Callable[[M], T | str], timeout: 
     answers: queue.SimpleQueue[tuple[str, T | str]] = queue.SimpleQueue()
     for name, member in members.items():
         threading.Thread(target=lambda n, m: answers.put((n, ask(m))), args=(name, member), daemon=True).start()
-    deadline = time.monotonic() + timeout
+    deadline = Deadline(timeout)
     found: dict[str, T | str] = {}
     with contextlib.suppress(queue.Empty):
         while len(found) < len(members):
-            name, answer = answers.get(timeout=max(0.0, deadline - time.monotonic()))
+            name, answer = answers.get(timeout=deadline.left)
             found[name] = answer
     return {name: found.get(name, f"no answer within {timeout:g} s") for name in members}
 
@@ -314,14 +315,13 @@ def split_address(address: str) -> tuple[str, int]:
     return host.strip("[]"), int(port)
 
 
-def _left(deadline: float) -> float:
-    left = deadline - time.monotonic()
-    if left <= 0:
+def _left(deadline: Deadline) -> float:
+    if deadline.has_passed:
         raise TimeoutError
-    return left
+    return deadline.left
 
 
-def _read(sock: socket.socket, response: http.client.HTTPResponse, deadline: float) -> bytes:
+def _read(sock: socket.socket, response: http.client.HTTPResponse, deadline: Deadline) -> bytes:
     """Read a response body of at most ANSWER_BYTES_MAX, finishing before `deadline`."""
     parts: list[bytes] = []
     size = 0

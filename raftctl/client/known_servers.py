@@ -8,16 +8,18 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import ServerCertificate
+from raftctl.cluster.state import ClusterState, ServerCertificate
 from raftctl.errors import HostError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.model import MYSQL_PORT, ClusterInventory, mysql_ports
+
+T = TypeVar("T")
 
 FILE: Final = "servers.json"
 PORTS_FILE: Final = "ports.json"
@@ -28,15 +30,8 @@ def known_servers(directory: Path, answers: Iterable[object]) -> dict[str, Serve
 
     `answers` come from the controllers. Use the newest answer, and try to save its certificates in
     `directory`. If no answer has certificates, return the saved ones."""
-    before = _read(directory / FILE)
-    told = [answer for answer in answers if isinstance(answer, MemberFacts) and answer.state.certificates]
-    if not told:
-        return before
-    newest = max(told, key=lambda facts: (facts.state.incarnation, facts.raft.applied_index)).state.certificates
-    if newest != before:
-        with contextlib.suppress(HostError):
-            LocalHost("this machine").write_file(str(directory / FILE), to_json(newest), mode=0o600)
-    return newest
+    told = [state.certificates for state in _newest_first(answers) if state.certificates]
+    return _remembered(directory / FILE, dict[str, ServerCertificate], told[0] if told else None)
 
 
 def with_known_ports(cluster: ClusterInventory, answers: Iterable[object] = ()) -> ClusterInventory:
@@ -45,24 +40,23 @@ def with_known_ports(cluster: ClusterInventory, answers: Iterable[object] = ()) 
     They come from the newest of the controllers' `answers`, and are saved for a time when none answers."""
     if not any("mysql_port" in host.unnamed for host in cluster.hosts):
         return cluster
-    path = cluster.credentials / PORTS_FILE
-    ports: dict[str, int]
-    try:
-        ports = from_json(path.read_bytes(), dict[str, int])
-    except (OSError, ValueError, msgspec.DecodeError):
-        ports = {}
-    if told := [answer for answer in answers if isinstance(answer, MemberFacts) and answer.state.members]:
-        members = max(told, key=lambda facts: (facts.state.incarnation, facts.raft.applied_index)).state.members
-        before = ports
-        ports = {name: port for name, port in mysql_ports(members).items() if port != MYSQL_PORT}
-        if ports != before:
-            with contextlib.suppress(HostError):
-                LocalHost("this machine").write_file(str(path), to_json(ports), mode=0o600)
-    return cluster.with_ports(ports)
+    told = [mysql_ports(state.members) for state in _newest_first(answers) if state.members]
+    ports = {name: port for name, port in told[0].items() if port != MYSQL_PORT} if told else None
+    return cluster.with_ports(_remembered(cluster.credentials / PORTS_FILE, dict[str, int], ports))
 
 
-def _read(path: Path) -> dict[str, ServerCertificate]:
-    try:
-        return from_json(path.read_bytes(), dict[str, ServerCertificate])
-    except (OSError, ValueError, msgspec.DecodeError):
-        return {}
+def _newest_first(answers: Iterable[object]) -> list[ClusterState]:
+    told = [answer for answer in answers if isinstance(answer, MemberFacts)]
+    return [one.state for one in sorted(told, key=lambda one: (-one.state.incarnation, -one.raft.applied_index))]
+
+
+def _remembered(path: Path, kind: type[dict[str, T]], new: dict[str, T] | None) -> dict[str, T]:
+    """Return `new` and try to save it. Without it, return what was saved."""
+    saved: dict[str, T] = {}
+    with contextlib.suppress(OSError, ValueError, msgspec.DecodeError):
+        saved = from_json(path.read_bytes(), kind)
+    if new is None or new == saved:
+        return saved
+    with contextlib.suppress(HostError):
+        LocalHost("this machine").write_file(str(path), to_json(new), mode=0o600)
+    return new

@@ -1,4 +1,4 @@
-"""Wait for members with a deadline, and work on several hosts at once."""
+"""Wait until members use a change, and work on several hosts at once."""
 
 from __future__ import annotations
 
@@ -10,13 +10,12 @@ from raftctl.client.api import ApiClient
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import RaftctlError
-from raftctl.waiting import poll
+from raftctl.waiting import Deadline
 
 T = TypeVar("T")
 
 CALL_SECONDS: Final = 2.0  # for one answer of a controller
 FIRST_CALL_SECONDS: Final = 15.0  # for the first answer, which may include an SSH login
-POLL_SECONDS: Final = 0.1
 
 
 def on_all(work: Callable[[T], None], items: Sequence[T]) -> None:
@@ -34,13 +33,11 @@ def wait_for_member(
     """Ask the member's controller until it answers and `problem` returns "".
 
     Return "" on success, or the last problem after `timeout` seconds."""
-
-    def ask() -> MemberFacts | str:
+    for _ in Deadline(timeout).tries():
         answer = api.fetch_all({member.name: member}, "/v1/member", CALL_SECONDS, MemberFacts)[member.name]
-        return answer if isinstance(answer, str) else problem(answer) or answer
-
-    last = poll(ask, timeout=timeout)
-    return last if isinstance(last, str) else ""
+        if not (last := answer if isinstance(answer, str) else problem(answer)):
+            break
+    return last
 
 
 def wait_until_used(
@@ -55,9 +52,6 @@ def wait_until_used(
             causes=[last],
             hint=f"see `raftctl status` and `raftctl logs {member.name}`; run the same command again to continue",
         )
-
-
-# Wait until `acknowledge_from: disk` holds on the replicas.
 
 
 def not_yet_synced(before: ClusterState, answers: Mapping[str, MemberFacts | str]) -> list[str]:
@@ -77,11 +71,7 @@ def not_yet_synced(before: ClusterState, answers: Mapping[str, MemberFacts | str
 def wait_until_synced(api: ApiClient, before: ClusterState, *, timeout: float) -> list[str]:
     """Return the replicas that may still acknowledge from memory after `timeout` seconds."""
     members = {name: before.members[name] for name in before.data_members}
-    late: list[str] = []
-
-    def ask() -> str | None:
-        late[:] = not_yet_synced(before, api.fetch_all(members, "/v1/member", CALL_SECONDS, MemberFacts))
-        return ", ".join(late) or None
-
-    poll(ask, timeout=timeout)
+    for _ in Deadline(timeout).tries():
+        if not (late := not_yet_synced(before, api.fetch_all(members, "/v1/member", CALL_SECONDS, MemberFacts))):
+            break
     return late

@@ -69,3 +69,8 @@ class Host(Protocol):
         """Connect to mysqld's Unix socket `path` on this host. Uses the same system user as `run()`.
 
         Refuses a listener that cannot be the mysqld of `unit`, see `raftctl.socket_owner`."""
+
+    def dial_script(self, script: str, *arguments: str, what: str, timeout: float) -> socket.socket:
+        """Start a Python script, and connect to its standard input and output. The caller closes the socket.
+
+        The script must first write `+`, and end when its input ends. `what` is the error if it does not start."""

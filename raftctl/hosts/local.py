@@ -8,12 +8,13 @@ import signal
 import socket
 import subprocess
 import tempfile
+import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError
-from raftctl.hosts.base import CommandResult
+from raftctl.hosts.base import CommandResult, python_command
 from raftctl.inventory.model import PYTHON
 from raftctl.socket_owner import require_mysqld
 
@@ -93,6 +94,18 @@ class LocalHost:
                 connection.close()
                 raise
         return connection
+
+    def dial_script(self, script: str, *arguments: str, what: str, timeout: float) -> socket.socket:
+        ours, its = socket.socketpair()
+        with ours, self._translated(what):
+            with its:  # in a session of its own, so that Ctrl-C does not reach it
+                argv, end = python_command(self.python, script, *arguments), its.fileno()
+                child = subprocess.Popen(argv, stdin=end, stdout=end, stderr=subprocess.DEVNULL, start_new_session=True)
+            threading.Thread(target=child.wait, daemon=True, name="script").start()
+            ours.settimeout(timeout)
+            if ours.recv(1) != b"+":
+                raise HostError(f"{self.name}: {what}")
+            return ours.dup()
 
     @contextlib.contextmanager
     def _translated(self, what: str) -> Iterator[None]:

@@ -14,8 +14,8 @@ from __future__ import annotations
 import contextlib
 import json
 import shlex
-import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -32,7 +32,7 @@ from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own
 from raftctl.client.waiting import on_all
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER
-from raftctl.errors import HostError, MySQLError, RefusedError, UsageError
+from raftctl.errors import HostError, MySQLError, NoQuorumError, RefusedError, UsageError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.hosts.systemd import UNIT_DIRECTORY
@@ -44,8 +44,9 @@ from raftctl.mysql import accounts, fencing
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.replication.clone import is_cloning
+from raftctl.runner.steps import Step
 from raftctl.secret import Secret
-from raftctl.waiting import poll
+from raftctl.waiting import Deadline
 
 GUARD_UNIT: Final = "raftctl-guard.service"
 LEADER_SECONDS: Final = 30.0
@@ -113,7 +114,7 @@ class Migration:
 
     @property
     def changes(self) -> list[str]:
-        """What `run` does, empty if there is nothing to migrate."""
+        """What the steps do, empty if there is nothing to migrate."""
         lines = [
             f"{host.name}: migrated from raftctl 0.1.0; the old files stay in {host.directory}/{files.BACKUP}"
             for host in self._pending
@@ -124,31 +125,21 @@ class Migration:
             lines.append(f"credentials in {self._cluster.credentials} migrated: raftctl's MySQL passwords change")
         return lines
 
-    def run(self, progress: Callable[[str], None], *, timeout: float) -> None:
-        """Migrate. Raises RaftctlError."""
+    def steps(self, timeout: float) -> list[Step]:
+        def on_pending(work: Callable[[InventoryHost], None], description: str) -> Step:
+            return Step(partial(on_all, work, self._pending), description, is_done=lambda: not self._pending)
 
-        def step(what: str, work: Callable[[InventoryHost], None]) -> None:
-            if self._pending:
-                progress(what)
-                on_all(work, self._pending)
-
-        step("copying raftctl to the hosts", self._stage)
-        step("stopping the controllers of raftctl 0.1.0", self._stop_controller)
-        step("pausing writes", lambda host: self._close(host, timeout=timeout))
-        if not self._is_released:
-            progress("converting the Raft logs")
-            files.convert_logs([self._files[host.name] for host in self._pending])
-        step("converting accounts, files and units", self._convert)
-        step("enabling the new controllers", lambda host: self._files[host.name].release())
-        progress("starting the controllers")
-        on_all(_start, self._configured)
-        # Bootstrap needs the cluster's state. If there is no leader, it says why, or renews expired certificates.
-        with contextlib.suppress(UsageError):
-            api, members = api_of(self._cluster), self._cluster.members()
-            if self._configured:
-                poll(lambda: formation.find_leader(api, members), timeout=min(timeout, LEADER_SECONDS))
-        progress(f"converting the credentials in {self._cluster.credentials}")
-        files.migrate_credentials(self._cluster.credentials)
+        members, directory = [self._files[host.name] for host in self._pending], self._cluster.credentials
+        return [
+            on_pending(self._stage, "copying raftctl to the hosts"),
+            on_pending(self._stop_controller, "stopping the controllers of raftctl 0.1.0"),
+            on_pending(partial(self._close, timeout=timeout), "pausing writes"),
+            Step(partial(files.convert_logs, members), "converting the Raft logs", is_done=lambda: self._is_released),
+            on_pending(self._convert, "converting accounts, files and units"),
+            on_pending(lambda host: self._files[host.name].release(), "enabling the new controllers"),
+            Step(partial(self._start_controllers, timeout), "starting the controllers"),
+            Step(partial(files.migrate_credentials, directory), f"converting the credentials in {directory}"),
+        ]
 
     # --- checks ----------------------------------------------------------------------------------------
 
@@ -217,10 +208,10 @@ class Migration:
         """Make mysqld read-only. Only then can it do without its guard."""
         if not host.has_mysql:
             return
-        deadline = time.monotonic() + timeout
+        deadline = Deadline(timeout)
         with self._log_in(host) as conn:
             while not fencing.set_super_read_only(conn, timeout=CALL_SECONDS):
-                if time.monotonic() > deadline:
+                if deadline.has_passed:
                     raise MySQLError(f"{host.name} does not become read-only", hint="see SHOW PROCESSLIST there")
                 fencing.end_client_sessions(conn, timeout=CALL_SECONDS)
         if not host.services:
@@ -239,6 +230,14 @@ class Migration:
             machine.run(["sh", "-c", _ACTIVATE, "sh", *activate], timeout=CALL_SECONDS)
             plan = system.plan_system(host, machine, platform)
             system.apply(host, msgspec.structs.replace(plan, target=None), progress=lambda _: None)
+
+    def _start_controllers(self, timeout: float) -> None:
+        on_all(_start, self._configured)
+        # Bootstrap needs the cluster's state. If there is no leader, it says why, or renews expired certificates.
+        with contextlib.suppress(UsageError, NoQuorumError):
+            api, members = api_of(self._cluster), self._cluster.members()
+            if self._configured:
+                formation.wait_for_leader(api, members, timeout=min(timeout, LEADER_SECONDS))
 
     def _log_in(self, host: InventoryHost) -> Connection:
         """Log in with raftctl's old account, its new one, or the DBA's.

@@ -95,23 +95,6 @@ def migrate_credentials(directory: Path) -> None:
         _HERE.write_file(str(directory / "secrets.json"), today.dump_secrets(old.converted()), mode=0o600)
 
 
-def migrate_members(directories: Sequence[Path]) -> None:
-    """Convert the `raftctl_dir` of all members of a stopped cluster, on this machine. Does not touch MySQL.
-
-    Raises RaftctlError."""
-    members = [MemberFiles(_HERE, str(directory)) for directory in directories]
-    pending = check(members)
-    for member in pending:
-        member.park()
-    if len(pending) == len(members):
-        convert_logs(pending)
-    for member in pending:
-        old = old_secrets(_HERE, member.layout.secrets)
-        member.convert(old.converted() if old else None)
-    for member in pending:
-        member.release()
-
-
 class MemberFiles:
     """A member's `raftctl_dir`. The constructor reads it. Everything here raises RaftctlError.
 

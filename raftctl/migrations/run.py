@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 
 from raftctl.bootstrap import run as today
 from raftctl.bootstrap.checks.finding import failures
-from raftctl.bootstrap.credentials.files import exclusive
 from raftctl.bootstrap.set_up import PreflightError
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.format1_cluster import Migration
 from raftctl.migrations.format1_files import MemberFiles, old_credentials
+from raftctl.runner.steps import Runner
 
 
 def bootstrap(
@@ -23,27 +24,29 @@ def bootstrap(
     dry_run: bool = False,
     by: str = "raftctl",
     timeout: float = today.TIMEOUT_SECONDS,
+    runner: Runner | None = None,
 ) -> today.BootstrapReport:
     """Like `raftctl.bootstrap.run.bootstrap`, which knows only today's formats."""
-    if old_credentials(cluster.credentials) is None:
-        try:
-            return today.bootstrap(cluster, progress=progress, dry_run=dry_run, by=by, timeout=timeout)
-        except RefusedError as error:
-            if not _is_about_old_files(error, cluster):
-                raise
-    with contextlib.nullcontext() if dry_run else exclusive(cluster.credentials):
+    with contextlib.nullcontext(runner) if runner else today.begin(cluster, dry_run=dry_run) as locked:
+        set_up = partial(today.bootstrap, progress=progress, dry_run=dry_run, by=by, timeout=timeout, runner=locked)
+        if old_credentials(cluster.credentials) is None:
+            try:
+                return set_up(cluster)
+            except RefusedError as error:
+                if not _is_about_old_files(error, cluster):
+                    raise
         progress("checking the hosts for the migration from raftctl 0.1.0")
         migration = Migration(cluster)
         if dry_run:
             rest = f"{cluster.name}: after the migration, bootstrap checks what else must be set up"
             return today.BootstrapReport(cluster=cluster.name, dry_run=True, changed=[*migration.changes, rest])
         try:
-            migration.run(progress, timeout=timeout)
+            locked.run(migration.steps(timeout), progress)
         except RaftctlError as error:
             again = "the migration is unfinished, and writes may be paused: run the same command again"
             error.hint = f"{error.hint}; {again}" if error.hint else again
             raise
-    report = today.bootstrap(cluster, progress=progress, by=by, timeout=timeout)
+        report = set_up(cluster)
     report.changed[:0] = migration.changes
     return report
 

@@ -15,7 +15,8 @@ An interrupted rotation continues when you run it again. The files on this machi
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -32,41 +33,29 @@ from raftctl.errors import RaftctlError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.layout import HostLayout
-
-Progress = Callable[[str], None]
+from raftctl.runner.steps import Step
 
 TIMEOUT_SECONDS: Final = 30.0  # for one controller to use its new files
 _NEXT: Final = "ca-next"
 
 
-def plan_certificates(cluster: ClusterInventory, *, authority: bool) -> list[str]:
-    """Return the steps of `rotate_certificates`, one line each."""
+def rotate_certificates(cluster: ClusterInventory, timeout: float, *, authority: bool) -> list[Step]:
+    """Return the steps that replace the certificates of all members and of the operator.
+
+    `authority`: also replace the certificate authority; then all old certificates become invalid. `timeout` is for each
+    member, in seconds. The steps refuse if a member does not answer."""
     directory = cluster.credentials
     names = ", ".join(host.name for host in cluster.hosts)
     renewed = [f"create new certificates for {names}", f"renew the operator's certificate in {directory}"]
     if not authority and not is_unfinished(directory):
-        return renewed
-    return [
+        return [Step(lambda: _CertificateRotation(cluster, timeout).renew(), plan=renewed)]
+    plan = [
         f"create a new certificate authority in {directory}; {names} trust it and the old one",
         *renewed,
         "stop trusting the old authority: all certificates that it signed become invalid",
         f"afterwards, copy {directory}/ca.crt to HAProxy and Prometheus yourself; they keep working in the meantime",
     ]
-
-
-def rotate_certificates(
-    cluster: ClusterInventory, *, authority: bool, progress: Progress, timeout: float = TIMEOUT_SECONDS
-) -> None:
-    """Replace the certificates of all members and of the operator. Can be repeated.
-
-    `authority`: also replace the certificate authority; then all old certificates become invalid. `timeout` is for each
-    member, in seconds. Raises RefusedError if a member does not answer, and other RaftctlErrors if a step fails."""
-    with own_files.exclusive(cluster.credentials):
-        rotation = _CertificateRotation(cluster, progress, timeout)
-        if authority or is_unfinished(cluster.credentials):
-            rotation.replace_authority()
-        else:
-            rotation.renew()
+    return [Step(lambda: _CertificateRotation(cluster, timeout).replace_authority(), plan=plan)]
 
 
 def is_unfinished(directory: Path) -> bool:
@@ -77,37 +66,36 @@ def is_unfinished(directory: Path) -> bool:
 
 
 class _CertificateRotation:
-    def __init__(self, cluster: ClusterInventory, progress: Progress, timeout: float) -> None:
+    def __init__(self, cluster: ClusterInventory, timeout: float) -> None:
         self._cluster = cluster
         self._directory = cluster.credentials
-        self._progress = progress
         self._timeout = timeout
         self._now = dt.datetime.now(dt.UTC)
         self._dial = dial_either_way(cluster)
         self._fix_operator()
         self._members = dict(current_state(self._api(), cluster).members)
 
-    def renew(self) -> None:
+    def renew(self) -> Iterator[Step]:
         """Create new certificates, signed by the existing certificate authority."""
         authority = self._read("ca")
         for host in self._cluster.hosts:
-            self._give_certificate(host, authority)
+            yield Step(partial(self._give_certificate, host, authority), f"{host.name}: writing a new certificate")
         self._write("client", cluster_ca.issue_operator(authority, now=self._now))
 
-    def replace_authority(self) -> None:
+    def replace_authority(self) -> Iterator[Step]:
         if (self._directory / f"{_NEXT}.crt").exists() or not is_unfinished(self._directory):
-            self._introduce()
+            yield from self._introduce()
         authority = self._read("ca")
         new = cluster_ca.first(authority.certificate)
         for host in self._cluster.hosts:
             certificate = reach(host).read_file(HostLayout(host.directory).certificate) or b""
             if not cluster_ca.is_signed_by(certificate, new):
-                self._give_certificate(host, authority)
+                yield Step(partial(self._give_certificate, host, authority), f"{host.name}: writing a new certificate")
         for host in self._cluster.hosts:
-            self._give_authorities(host, new, "dropping the old authority")
+            yield Step(partial(self._give_authorities, host, new), f"{host.name}: dropping the old authority")
         own_files.save(self._directory, {"ca.crt": new})
 
-    def _introduce(self) -> None:
+    def _introduce(self) -> Iterator[Step]:
         """Make all hosts trust the new authority, then make it the one that signs certificates."""
         if not (self._directory / f"{_NEXT}.crt").exists():
             new = cluster_ca.create_authority(self._cluster.name, now=self._now, previous=self._read("ca"))
@@ -115,21 +103,19 @@ class _CertificateRotation:
         new = self._read(_NEXT)
         both = cluster_ca.bundle(new.certificate, (self._directory / "ca.crt").read_bytes())
         for host in self._cluster.hosts:
-            self._give_authorities(host, both, "trusting the new authority too")
-        self._progress(f"saving the new authority in {self._directory}")
-        self._write("ca", new._replace(certificate=both))
+            yield Step(partial(self._give_authorities, host, both), f"{host.name}: trusting the new authority too")
+        save = partial(self._write, "ca", new._replace(certificate=both))
+        yield Step(save, f"saving the new authority in {self._directory}")
         self._write("client", cluster_ca.issue_operator(new, now=self._now))
         for kind in ("crt", "chain", "key"):
             (self._directory / f"{_NEXT}.{kind}").unlink(missing_ok=True)
 
-    def _give_authorities(self, host: InventoryHost, certificates: bytes, what: str) -> None:
-        self._progress(f"{host.name}: {what}")
+    def _give_authorities(self, host: InventoryHost, certificates: bytes) -> None:
         reach(host).write_file(HostLayout(host.directory).authority, certificates, mode=0o644)
         wanted = tuple(sorted(cluster_ca.serials(certificates)))
         self._wait(host, lambda facts: facts.certificate is not None and facts.certificate.authorities == wanted)
 
     def _give_certificate(self, host: InventoryHost, authority: KeyPair) -> None:
-        self._progress(f"{host.name}: writing a new certificate")
         uid = self._members[host.name].uid
         pair = cluster_ca.issue_node(authority, host.name, host.address, now=self._now, uid=uid)
         write_pair(host, pair)

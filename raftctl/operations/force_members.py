@@ -12,19 +12,18 @@ import contextlib
 import secrets as random
 import socket
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 
-from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import check_passwords_in_use
 from raftctl.bootstrap.on_host import kill_mysqld, run_on_host
 from raftctl.client.api import ApiClient, CallError, split_address
 from raftctl.client.dial import api_of
 from raftctl.client.known_servers import with_known_ports
 from raftctl.client.mysql_login import log_in, own_endpoint
-from raftctl.client.waiting import POLL_SECONDS, on_all, wait_for_member
+from raftctl.client.waiting import on_all, wait_for_member
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.facts import MemberFacts
@@ -43,12 +42,14 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import stop_receiving
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_again
+from raftctl.runner.lock import lock_this_machine
+from raftctl.runner.steps import Progress
+from raftctl.waiting import POLL_SECONDS, Deadline
 
 ASK_SECONDS = 10.0  # a host that is only slow must not count as lost
 SURVIVOR_SECONDS = 90.0  # after a crash, mysqld needs some time for its recovery
 CALL_SECONDS = 30.0
 TIMEOUT_SECONDS = 60.0
-Progress = Callable[[str], None]
 
 
 def wake(cluster: ClusterInventory, survivors: Sequence[str]) -> None:
@@ -79,7 +80,7 @@ def probe_survivors(cluster: ClusterInventory, survivors: Sequence[str]) -> dict
     Asks slow survivors again for up to SURVIVOR_SECONDS. If a host does not answer, its result says so.
     Raises RefusedError if the MySQL passwords on this machine are outdated."""
     secrets = _secrets(cluster)
-    deadline = time.monotonic() + SURVIVOR_SECONDS
+    deadline = Deadline(SURVIVOR_SECONDS)
     found = _ask_all(cluster, secrets)
     # A lost member's mysqld may still answer, on a port that only the survivors know.
     asked, cluster = with_known_ports(cluster), with_known_ports(cluster, [probe.facts for probe in found.values()])
@@ -88,7 +89,7 @@ def probe_survivors(cluster: ClusterInventory, survivors: Sequence[str]) -> dict
     while True:
         check_passwords_in_use(cluster, [facts for name in survivors if (facts := found[name].facts)], secrets)
         late = [name for name in survivors if _is_incomplete(cluster.host(name), found[name])]
-        if not late or time.monotonic() >= deadline:
+        if not late or deadline.has_passed:
             break
         time.sleep(POLL_SECONDS)  # after a crash, the pre-start check delays mysqld while it waits for a majority
         found |= {name: _ask(cluster, cluster.host(name), secrets) for name in late}
@@ -180,7 +181,8 @@ def force(
 ) -> None:
     """Carry out the plan and wait until the new primary is writable. Raises RaftctlError."""
     cluster = with_known_ports(cluster)
-    with own_files.exclusive(cluster.credentials):
+    # Not the lock of the long operations: one that hangs without a majority must not delay this command.
+    with lock_this_machine(cluster, "force-members", file="force-members.lock"):
         survivors = [cluster.host(name) for name in plan.survivors]
         stopped = [*survivors]  # hosts whose controllers must be started again, even after a failure
         progress(f"stopping the controllers of {', '.join(plan.survivors)}")

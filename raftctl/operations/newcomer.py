@@ -1,15 +1,17 @@
-"""Prepare a host that joins a running cluster, and clean up one that has left it."""
+"""Add a host to a running cluster, and clean up one that has left it."""
 
 from __future__ import annotations
 
 import contextlib
 import datetime as dt
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from secrets import token_hex
 from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap import set_up, undo
+from raftctl.bootstrap import undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster
@@ -17,30 +19,91 @@ from raftctl.bootstrap.checks.server_checks import check_server, server_of
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
-from raftctl.bootstrap.credentials.files import Credentials
+from raftctl.bootstrap.credentials.files import NEXT_SECRETS, Credentials
+from raftctl.bootstrap.existing_cluster import check_passwords_in_use
 from raftctl.bootstrap.receivers import check_receivers
-from raftctl.bootstrap.seed import harmless_among
+from raftctl.bootstrap.seed import without_row_changes
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
-from raftctl.bootstrap.set_up import FILES_SECONDS, PreflightError, install, remove_old_controller, start, stop_units
+from raftctl.bootstrap.set_up import (
+    FILES_SECONDS,
+    PreflightError,
+    install,
+    plan_host,
+    remove_old_controller,
+    start,
+    stop_units,
+)
 from raftctl.client.known_servers import with_known_ports
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
+from raftctl.cluster.versions import require_known
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
-from raftctl.member_files.config import Secrets
+from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.observe.server_facts import ServerFacts, mysql_facts
 from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.requirements.row import Others
+from raftctl.operations.requests import DECISION_SECONDS, MemberRequest
+from raftctl.runner.steps import Progress, Step
 from raftctl.waiting import poll
 
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
+
+
+def addition(request: MemberRequest, progress: Progress, *, erases: bool) -> tuple[list[Step], list[Finding], bool]:
+    """Check the new host. Return the steps, the findings, and whether an earlier run has begun.
+
+    `erases`: the host may have data that the cluster lacks. Raises RaftctlError."""
+    cluster, name = request.cluster.inventory, request.name
+    if (cluster.credentials / NEXT_SECRETS).exists():  # the new member's passwords would soon be invalid
+        hint = "run `raftctl rotate passwords` to finish it"
+        raise RefusedError("a rotation of the passwords was interrupted", reason="rotation-unfinished", hint=hint)
+    others = [facts for member, facts in request.facts().items() if member != name]
+    check_passwords_in_use(cluster, others, load_secrets(cluster.credentials / "secrets.json"))
+
+    def plan_with(**fields: object) -> list[str]:
+        member = msgspec.structs.replace(request.body.member, **fields)
+        request.body = msgspec.structs.replace(request.body, member=member)
+        return request.plan()
+
+    def add() -> None:
+        request.send()
+        request.wait(lambda state: name in state.members, lambda _: True, DECISION_SECONDS, progress)
+
+    if not (resumes := name in request.state().joining):
+        plan_with(uid=token_hex(4))  # if the cluster refuses the member, the host is not checked for nothing
+    require_known(request.state())  # the host gets this program
+    newcomer = Newcomer(cluster, name)
+    newcomer.require_own_identity(_observations(request).items())
+    if not erases:
+        newcomer.require_no_foreign_data(partial(_gtids_of_primary, request))
+    changes = newcomer.plan_server(_observations(request), request.state())
+    if resumes:
+        steps, changes = [], [*changes, f"continue to set up {name} and let it join"]
+    else:
+        steps = [Step(add, plan=plan_with(mysql=newcomer.host.member.mysql))]  # the check has found the port
+    steps.append(Step(lambda: newcomer.set_up(request.state(), progress), plan=changes))
+    return steps, [*newcomer.findings, *copy_warnings(cluster, request.before.primary or "")], resumes
+
+
+def _observations(request: MemberRequest) -> dict[str, MySQLObservation]:
+    """Return the last known mysqld state of all members except the new one."""
+    reports = {name: facts.report.mysql for name, facts in request.facts().items() if name != request.name}
+    return {name: mysql.observation for name, mysql in reports.items() if mysql and mysql.observation}
+
+
+def _gtids_of_primary(request: MemberRequest) -> GTIDSet:
+    if seen := _observations(request).get(request.state().primary or ""):
+        return seen.gtid_executed
+    what = "cannot compare the host's data with the cluster's: the primary does not answer"
+    raise RefusedError(what, reason="no-primary", hint="see `raftctl status`")
 
 
 class Newcomer:
@@ -51,7 +114,6 @@ class Newcomer:
 
     def __init__(self, cluster: ClusterInventory, name: str) -> None:
         self.host = cluster.host(name)
-        self._cluster = cluster
         self._now = dt.datetime.now(dt.UTC)
         self._credentials: Credentials = own_files.prepare(cluster.credentials, cluster.name, now=self._now)[0]
         self._admin_password = admin_secret(cluster.admin)
@@ -119,11 +181,11 @@ class Newcomer:
         mysql = self.found.mysql
         if mysql is None:
             return
-        harmless = GTIDSet()
+        empty_errant = GTIDSet()
         with contextlib.suppress(MySQLError):  # its controller lets the cluster repair those that changed no data
             login = admin_endpoint(self.host, self._cluster.admin, self._admin_password)
-            harmless = harmless_among(login, (mysql.gtid_executed - read_ours()).restrict(mysql.server_uuid))
-        rest = msgspec.structs.replace(mysql, gtid_executed=mysql.gtid_executed - harmless)
+            empty_errant = without_row_changes(login, (mysql.gtid_executed - read_ours()).restrict(mysql.server_uuid))
+        rest = msgspec.structs.replace(mysql, gtid_executed=mysql.gtid_executed - empty_errant)
         if what := poll(lambda: foreign_data(rest, read_ours()) or None, timeout=_REPORT_SECONDS):
             name = self.host.name
             raise RefusedError(
@@ -133,16 +195,14 @@ class Newcomer:
                 hint=f"save what you need, then use --force-rebuild {name} to replace all its data",
             )
 
-    def set_up(self, state: ClusterState, progress: Callable[[str], None]) -> None:
-        """Prepare the host and start its controller. `state` must already list the host.
-
-        Can be repeated: skips what is already done. `progress` gets a line before each step. Raises RaftctlError."""
+    def set_up(self, state: ClusterState, progress: Progress) -> Iterator[Step]:
+        """Prepare the host and start its controller. `state` must already list the host."""
         found = self.found
         uid = state.members[self.host.name].uid
         if found.config is None or found.config.member.uid != uid:
             remove_old_controller(self.host, runs=found.config is not None)
             found = msgspec.structs.replace(found, config=None, controller_active=False)
-        plan = set_up.plan_host(
+        plan = plan_host(
             self._cluster,
             self.host,
             found,
@@ -157,21 +217,23 @@ class Newcomer:
             plan = msgspec.structs.replace(plan, start=True, restart=False)
         install(plan, self._cluster, self._credentials.secrets, self._admin_password, progress=progress)
         if self._server is not None and self._server.lines:
-            self._change_server(self._server, progress)
-        start(plan, progress=progress)
+            login = admin_endpoint(self.host, self._cluster.admin, self._admin_password)
+            server = ServerChange(self._server, login, progress)
+            yield Step(partial(_change_server, server), undo=partial(_put_back, server))
+        yield Step(partial(start, plan, progress=progress), is_final=True)
 
-    def _change_server(self, plan: ServerPlan, progress: Callable[[str], None]) -> None:
-        server = ServerChange(plan, admin_endpoint(self.host, self._cluster.admin, self._admin_password), progress)
-        try:
-            server.begin()
-            undo.record(plan, None)
-            server.configure(is_idle=True)
-            if plan.restart:
-                server.restart()
-        except RaftctlError as error:
-            for line in undo.put_back((), server, (), may_be_formed=False):
-                error.add_note(line)
-            raise
+
+def _change_server(server: ServerChange) -> None:
+    server.begin()
+    undo.record_settings(server.plan, None)
+    server.configure(is_idle=True)
+    if server.plan.restart:
+        server.restart()
+
+
+def _put_back(server: ServerChange, error: BaseException) -> None:
+    for line in undo.put_back((), server, (), may_be_formed=False):
+        error.add_note(line)
 
 
 def copy_warnings(cluster: ClusterInventory, donor: str) -> list[Finding]:

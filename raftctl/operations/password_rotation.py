@@ -14,9 +14,8 @@ An interrupted rotation continues when you run it again."""
 
 from __future__ import annotations
 
-import functools
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -38,17 +37,16 @@ from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, remote_users
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
+from raftctl.runner.steps import Progress, Step
 from raftctl.secret import fingerprint
 from raftctl.status.model import IssueCode
-from raftctl.waiting import poll
-
-Progress = Callable[[str], None]
+from raftctl.waiting import poll, retry
 
 TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new passwords
 VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
 BUSY_SECONDS: Final = 10.0  # how long another change of accounts may be in the way
 _PAUSE_SECONDS: Final = 0.5
-_HARMLESS: Final = frozenset(
+_TOLERATED: Final = frozenset(
     {
         IssueCode.PAUSED,
         IssueCode.UNFIT,
@@ -60,23 +58,17 @@ _HARMLESS: Final = frozenset(
 )
 
 
-def plan_passwords(cluster: ClusterInventory) -> list[str]:
-    """Return the steps of `rotate_passwords`, one line each."""
+def rotate_passwords(cluster: ClusterInventory, progress: Progress, timeout: float) -> list[Step]:
+    """Return the steps. They refuse if a member does not answer or the cluster is changing.
+
+    `timeout` is for each member, in seconds."""
     names = ", ".join(host.name for host in cluster.hosts if host.has_mysql)
-    return [
+    plan = [
         f"create new passwords in {cluster.credentials}; the mysqlds of {names} accept them and the old ones",
         f"switch the controllers of {names} to the new passwords, one by one",
         "drop the old passwords",
     ]
-
-
-def rotate_passwords(cluster: ClusterInventory, *, progress: Progress, timeout: float = TIMEOUT_SECONDS) -> None:
-    """Replace the passwords of all of raftctl's MySQL accounts. Can be repeated.
-
-    `timeout` is for each member, in seconds. Raises RefusedError if a member does not answer or the cluster is
-    changing, and other RaftctlErrors if a step fails."""
-    with own_files.exclusive(cluster.credentials):
-        _PasswordRotation(cluster, progress, timeout).run()
+    return [Step(lambda: _PasswordRotation(cluster, progress, timeout).steps(), plan=plan)]
 
 
 class _PasswordRotation:
@@ -92,18 +84,20 @@ class _PasswordRotation:
         uids = {host.name: self._state.members[host.name].uid for host in self._hosts}
         self._users = {ADMIN_USER: "", **remote_users(uids)}
 
-    def run(self) -> None:
+    def steps(self) -> Iterator[Step]:
         self._require_reports()
         if not self._next.exists():
             renewed = msgspec.structs.replace(load_secrets(self._current), mysql_key=own_files.new_key())
             own_files.save(self._next.parent, {self._next.name: dump_secrets(renewed)})
         old, new = load_secrets(self._current), load_secrets(self._next)
         if old != new:
-            self._introduce(old, new)
-        self._distribute(new)
+            for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
+                yield Step(partial(patiently, partial(self._add, host, old, new)))
+            save = partial(own_files.save, self._current.parent, {self._current.name: dump_secrets(new)})
+            yield Step(save, f"saving the new passwords in {self._cluster.credentials}")
+        yield from self._distribute(new)
         for host in self._hosts:
-            self._progress(f"{host.name}: dropping the old passwords")
-            patiently(functools.partial(self._drop, host, new))
+            yield Step(partial(patiently, partial(self._drop, host, new)), f"{host.name}: dropping the old passwords")
         self._next.unlink()
 
     def _require_reports(self) -> None:
@@ -127,13 +121,6 @@ class _PasswordRotation:
                 hint="raftctl may be too old there: run `raftctl bootstrap` to update it",
             )
 
-    def _introduce(self, old: Secrets, new: Secrets) -> None:
-        """Add the new passwords to every mysqld (step 2) and save them in secrets.json."""
-        for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
-            patiently(functools.partial(self._add, host, old, new))
-        self._progress(f"saving the new passwords in {self._cluster.credentials}")
-        own_files.save(self._current.parent, {self._current.name: dump_secrets(new)})
-
     def _add(self, host: InventoryHost, old: Secrets, new: Secrets) -> None:
         if _can_log_in(host, new):
             return  # already done; adding the new passwords again would drop the old ones
@@ -145,23 +132,23 @@ class _PasswordRotation:
         with log_in(own_endpoint(host, new)) as conn:
             drop_earlier_passwords(conn, self._users)
 
-    def _distribute(self, secrets: Secrets) -> None:
+    def _distribute(self, secrets: Secrets) -> Iterator[Step]:
         """Write the new secrets to one host after the other.
 
         The primary comes first, because its controller manages the accounts of the replicas."""
         data = dump_secrets(secrets)
-        check = functools.partial(uses_old_secrets, wanted=fingerprint(data))
+        check = partial(uses_old_secrets, wanted=fingerprint(data))
         members = self._cluster.members()
         # What was wrong before, or only lags, does not keep the next host from changing its passwords.
         tolerated = {(issue.code, issue.member) for issue in formation.read_status(self._api, members).issues}
-        tolerated = {one for one in tolerated if one[0] in _HARMLESS} | {
+        tolerated = {one for one in tolerated if one[0] in _TOLERATED} | {
             (IssueCode.REPLICA_LAGGING, m) for m in members
         }
         for host in sorted(self._hosts, key=lambda host: host.name != self._state.primary):
             machine, path = reach(host), HostLayout(host.directory).secrets
             if machine.read_file(path) != data:
-                self._progress(f"{host.name}: writing the new passwords")
-                machine.write_file(path, data, mode=0o600)
+                write = partial(machine.write_file, path, data, mode=0o600)
+                yield Step(write, f"{host.name}: writing the new passwords")
             wait_until_used(self._api, host.member, "passwords", timeout=self._timeout, problem=check)
             formation.wait_until_healthy(
                 self._api, members, timeout=self._timeout, progress=self._progress, tolerated=tolerated
@@ -199,14 +186,7 @@ def _require_steady(state: ClusterState) -> ClusterState:
 
 def patiently(change: Callable[[], None], *, seconds: float = BUSY_SECONDS) -> None:
     """Repeat `change` while it collides with the controller's own change of accounts, as after `member remove`."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            return change()
-        except (ReadOnly, LockWaitTimeout):
-            if time.monotonic() >= deadline:
-                raise
-        time.sleep(_PAUSE_SECONDS)
+    retry(change, (ReadOnly, LockWaitTimeout), timeout=seconds, every=_PAUSE_SECONDS)
 
 
 def _can_log_in(host: InventoryHost, secrets: Secrets) -> bool:

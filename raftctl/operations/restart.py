@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-import functools
 import posixpath
 import time
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Final
 
 from raftctl.bootstrap.checks.startup import read_startup, startup_error
+from raftctl.bootstrap.server_change import while_starting
 from raftctl.client.api import CallError
-from raftctl.client.cluster import PATIENT_SECONDS, Cluster, requester
+from raftctl.client.cluster import PATIENT_SECONDS, Cluster
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.client.waiting import CALL_SECONDS, on_all
 from raftctl.cluster.request_bodies import SwitchoverRequest
@@ -27,23 +28,19 @@ from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.mysql.replication import existing_setup
 from raftctl.operations import restart_plan
-from raftctl.operations.restart_plan import CATCHING_UP, Plan
+from raftctl.operations.requests import PrimaryChange
+from raftctl.operations.restart_plan import CATCHING_UP
+from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
+from raftctl.waiting import Deadline
 
 STEP_SECONDS: Final = 3600.0  # a large buffer pool takes long to flush, and the backlog afterwards to apply
 _POLL_SECONDS: Final = 0.5
-_REQUEST_SECONDS: Final = 30.0
 # How long to wait for a member that catches up, and for the end of any other issue.
 _FIRST_CATCH_UP_SECONDS: Final = 30.0  # before anything has changed
 _FIRST_TROUBLE_SECONDS: Final = 3.0
 _TROUBLE_SECONDS: Final = 60.0
-
-SwitchOver = Callable[[ClusterStatus, dict[str, Any]], str]
-
 _HOST_SECONDS: Final = 30.0
-_START_POLL_SECONDS: Final = 0.25
-_DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start; the pre-start check takes 20 s
-_STARTS_MAX: Final = 3
 _SANDBOX_SECONDS: Final = 240.0  # more than the sandbox's stop command needs
 _LOG_LINES: Final = 100
 _ERRORS_SHOWN: Final = 3
@@ -51,12 +48,14 @@ _ERRORS_SHOWN: Final = 3
 
 
 class RollingRestart:
-    """One run: first `prepare`, then `run`. Both raise RaftctlError.
+    """One run: `prepare` returns its steps. All raise RaftctlError.
 
     `done`: the members that have a new mysqld. `left`: the others, in order. `timeout` is for each step.
-    `warnings`: what `prepare` has found on the hosts."""
+    `warnings`: those lines of the plan that the operator must see even with --yes."""
 
-    def __init__(self, cluster: Cluster, *, timeout: float | None) -> None:
+    def __init__(self, cluster: Cluster, progress: Progress, *, timeout: float | None) -> None:
+        self._progress = progress
+        self._given_timeout = timeout
         self._cluster = cluster
         self._timeout = timeout or STEP_SECONDS
         self._status_seconds = timeout and min(timeout, PATIENT_SECONDS)
@@ -68,8 +67,8 @@ class RollingRestart:
         self.done: list[str] = []
         self.left: list[str] = []
 
-    def prepare(self, typed: Sequence[str], progress: Callable[[str], None]) -> tuple[ClusterStatus, Plan, str | None]:
-        """Check the cluster and the hosts, and change nothing. Return the status, the plan and the likely target."""
+    def prepare(self, typed: Sequence[str], progress: Progress) -> list[Step]:
+        """Check the cluster and the hosts, and change nothing."""
         cluster = self._cluster
         status = cluster.require_quorum(self._status_seconds)
         names = [cluster.inventory.full_name(name, (row.name for row in status.members)) for name in typed]
@@ -83,41 +82,45 @@ class RollingRestart:
         hosts = [cluster.inventory.host(name) for name in plan.names]
         for name in plan.names[len(plan.down) :]:
             restart_plan.require_writes_go_on(status, name)
-        target = self._plan_switchover(status).get("target") if plan.switches_over and not plan.down else None
+        target = self._plan_switchover(status).target if plan.switches_over and not plan.down else None
         progress("checking the hosts")
         secrets = load_secrets(cluster.inventory.credentials / "secrets.json")
         warnings: dict[str, str | None] = {}
 
-        def check(number: int) -> None:
-            name = plan.names[number]
-            self._servers[name] = Mysqld(hosts[number])
-            warnings[name] = self._servers[name].check(secrets, is_down=name in plan.down)
+        def check(host: InventoryHost) -> None:
+            self._servers[host.name] = Mysqld(host)
+            warnings[host.name] = self._servers[host.name].check(secrets, is_down=host.name in plan.down)
 
-        on_all(check, range(len(hosts)))
-        self.warnings = [text for name in plan.names if (text := warnings[name])]
-        return status, plan, target
+        on_all(check, hosts)
+        found = [text for name in plan.names if (text := warnings[name])]
+        self.warnings = [*filter(None, [restart_plan.warning(status, plan)]), *found]
+        return [Step(self._in_turn, plan=[*restart_plan.describe(status, plan, target), *found])]
 
-    def run(self, switch_over: SwitchOver, progress: Callable[[str], None]) -> None:
-        """Restart the members. A running mysqld stops only as a replica of a healthy cluster."""
-        count = len(self.left)
-        while self.left:
-            name = self.left[0]
+    def _in_turn(self) -> Iterator[Step]:
+        """A running mysqld stops only as a replica of a healthy cluster."""
+        names = [*self.left]
+        for number, name in enumerate(names, start=1):
             if name not in self._down:
-                restart_plan.require_writes_go_on(self._settle(progress), name)
+                restart_plan.require_writes_go_on(self._settle(), name)
             elif not restart_plan.is_down_replica(self._status(), name):
-                self._settle(progress)  # it has started meanwhile, and so has read its option files
+                self._settle()  # it has started meanwhile, and so has read its option files
                 self.done.append(self.left.pop(0))
                 continue
             if name == self.primary:
-                progress(f"switching over from {name}")
-                self.primary = switch_over(*self._wait_for_a_target(progress))
-                progress(f"{self.primary} is the primary now")
-                self._settle(progress)
-            progress(f"restarting mysqld on {name} ({len(self.done) + 1} of {count})")
-            self._servers[name].restart(answers=functools.partial(self._answers, name), timeout=self._timeout)
-            self.done.append(self.left.pop(0))
-            progress(f"{name} is back, and catches up")
-        self._settle(progress)
+                self._progress(f"switching over from {name}")
+                yield Step(partial(self._switch_over, self._wait_for_a_target()))
+            yield Step(partial(self._restart, name), f"restarting mysqld on {name} ({number} of {len(names)})")
+        self._settle()
+
+    def _switch_over(self, change: PrimaryChange) -> None:
+        self.primary = change.carry_out().primary
+        self._progress(f"{self.primary} is the primary now")
+        self._settle()
+
+    def _restart(self, name: str) -> None:
+        self._servers[name].restart(answers=partial(self._answers, name), timeout=self._timeout)
+        self.done.append(self.left.pop(0))
+        self._progress(f"{name} is back, and catches up")
 
     def _status(self) -> ClusterStatus:
         return self._cluster.status(self._status_seconds)
@@ -129,12 +132,11 @@ class RollingRestart:
             return False
         return restart_plan.has_restarted(facts, seconds)
 
-    def _settle(self, progress: Callable[[str], None]) -> ClusterStatus:
+    def _settle(self) -> ClusterStatus:
         """Wait until the cluster is healthy, and the restarted members have applied what was written until then."""
-        deadline = time.monotonic() + self._timeout
         wanted = None
-        while True:
-            status = self._wait_until_healthy(progress, deadline - time.monotonic(), _TROUBLE_SECONDS)
+        for deadline in Deadline(self._timeout).tries(_POLL_SECONDS):
+            status = self._wait_until_healthy(self._progress, deadline.left, _TROUBLE_SECONDS)
             if status.primary != self.primary:
                 text = f"the primary has changed unexpectedly, from {self.primary} to {status.primary}"
                 raise RefusedError(text, reason="primary-changed", hint="see `raftctl history`")
@@ -145,44 +147,41 @@ class RollingRestart:
             behind = ", ".join(f"{name} has {count} transactions to apply" for name, count in counts.items() if count)
             if not behind:
                 return status
-            if time.monotonic() >= deadline:
-                raise RefusedError(f"after {self._timeout:g} s, {behind}", reason="lagging")
-            progress(f"waiting: {behind}")
-            time.sleep(_POLL_SECONDS)
+            self._progress(f"waiting: {behind}")
+        raise RefusedError(f"after {self._timeout:g} s, {behind}", reason="lagging")
 
-    def _wait_until_healthy(self, progress: Callable[[str], None], seconds: float, trouble: float) -> ClusterStatus:
+    def _wait_until_healthy(self, progress: Progress, seconds: float, trouble: float) -> ClusterStatus:
         """Wait up to `seconds`, but only up to `trouble` seconds in a row for more than members that catch up."""
-        began = calm = time.monotonic()
-        while issues := restart_plan.obstacles(status := self._status(), self.left):
-            now = time.monotonic()
+        patience = Deadline(trouble)
+        for _ in Deadline(min(seconds, self._timeout)).tries(_POLL_SECONDS):
+            if not (issues := restart_plan.obstacles(status := self._status(), self.left)):
+                return status
             if all(issue.code in CATCHING_UP for issue in issues):
-                calm = now
-            if now >= min(began + min(seconds, self._timeout), calm + trouble):
-                raise _unhealthy(status, issues)
+                patience.restart(trouble)
+            if patience.has_passed:
+                break
             progress(f"waiting: {_text(issues[0])}")
-            time.sleep(_POLL_SECONDS)
-        return status
+        raise _unhealthy(status, issues)
 
-    def _plan_switchover(self, status: ClusterStatus) -> dict[str, Any]:
+    def _plan_switchover(self, status: ClusterStatus) -> PrimaryChange:
         """Let the leader choose the target. It knows the priorities, and who must not become the primary."""
-        body = SwitchoverRequest(by=requester())
-        return self._cluster.post(status, "/v1/switchover?dry_run=1", body, min(self._timeout, _REQUEST_SECONDS))
+        change = PrimaryChange(self._cluster, status, "switchover", SwitchoverRequest(), self._given_timeout)
+        change.plan()
+        return change
 
-    def _wait_for_a_target(self, progress: Callable[[str], None]) -> tuple[ClusterStatus, dict[str, Any]]:
+    def _wait_for_a_target(self) -> PrimaryChange:
         """Wait until the leader would accept a switchover. Its reports may be a moment older than the status."""
-        deadline = time.monotonic() + min(self._timeout, _TROUBLE_SECONDS)
-        while True:
-            status = self._settle(progress)
+        for _ in Deadline(min(self._timeout, _TROUBLE_SECONDS)).tries(_POLL_SECONDS):
+            status = self._settle()
             try:
-                planned = self._plan_switchover(status)
+                change = self._plan_switchover(status)
             except RefusedError as error:
-                if time.monotonic() >= deadline:
-                    raise
-                progress(f"waiting: {error}")
+                refusal = error
+                self._progress(f"waiting: {error}")
             else:
-                restart_plan.require_no_upgrade(status, planned.get("target", ""))
-                return status, planned
-            time.sleep(_POLL_SECONDS)
+                restart_plan.require_no_upgrade(status, change.target or "")
+                return change
+        raise refusal
 
 
 def _text(issue: Issue) -> str:
@@ -253,24 +252,12 @@ class Mysqld:
             raise error from None
 
     def _restart(self, old: int | None, answers: Callable[[float], bool], timeout: float) -> None:
-        began = time.monotonic()
+        began, deadline = time.monotonic(), Deadline(timeout)
         # systemd finishes a restart after a timeout. In a sandbox, mysqld would stay stopped.
         self._services.restart(Unit.MYSQLD, timeout=_SANDBOX_SECONDS if self._host.services else timeout)
-        last_seen = time.monotonic()
-        processes: set[int] = set()
-        while True:
-            if (pid := self._pid()) is not None and pid != old:
-                if answers(time.monotonic() - began):
-                    return
-                last_seen = time.monotonic()
-                processes.add(pid)
-            if len(processes) >= _STARTS_MAX:
-                raise HostError("it ends after each start")
-            if time.monotonic() >= last_seen + _DOWN_SECONDS:
-                raise HostError(f"no new process has run for {_DOWN_SECONDS:g} s")
-            if time.monotonic() >= began + timeout:
-                raise HostError(f"it does not answer its controller after {timeout:g} s")
-            time.sleep(_START_POLL_SECONDS)
+        processes = while_starting(lambda: None if (pid := self._pid()) == old else pid, deadline.left)
+        if not any(pid and answers(time.monotonic() - began) for pid in processes):
+            raise HostError(f"it does not answer its controller after {timeout:g} s")
 
     def _pid(self) -> int | None:
         return self._services.main_pid(Unit.MYSQLD, timeout=_HOST_SECONDS)

@@ -15,7 +15,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 # A restart is as safe with these issues as without them. A single point of failure follows from other issues.
-HARMLESS: Final = frozenset(
+TOLERATED: Final = frozenset(
     {
         IssueCode.PAUSED,
         IssueCode.OUTSIDER_ACKNOWLEDGES,
@@ -110,26 +110,26 @@ def obstacles(status: ClusterStatus, pending: Collection[str]) -> list[Issue]:
     return [
         issue
         for issue in status.issues
-        if issue.member in members and issue.code not in HARMLESS and (issue.code, issue.member) not in curable
+        if issue.member in members and issue.code not in TOLERATED and (issue.code, issue.member) not in curable
     ]
 
 
 def require_writes_go_on(status: ClusterStatus, name: str) -> None:
     """Raise RefusedError if writes would stop while the member's mysqld is down."""
     left, needed = _copies(status, name)
-    by_hand = "If writes may stop, restart mysqld on the host yourself, with systemctl"
+    manually = "If writes may stop, restart mysqld on the host yourself, with systemctl"
     if left == 0:
         raise RefusedError(
             f"writes would stop during the restart of {name}: it is the only data member",
             reason=Reason.LAST_MEMBER,
-            hint=f"add a member first: see `raftctl member add --help`. {by_hand}",
+            hint=f"add a member first: see `raftctl member add --help`. {manually}",
         )
     if left < needed and status.durability.policy == "strict":
         raise RefusedError(
             f"writes would stop during the restart of {name}: with durability_policy: strict, "
             f"each needs {needed} of the {left + 1} data members",
             reason=Reason.WOULD_LOSE_DURABILITY,
-            hint=f"run `raftctl config set durability_policy=available` first, and set strict afterwards. {by_hand}",
+            hint=f"run `raftctl config set durability_policy=available` first, and set strict afterwards. {manually}",
         )
 
 

@@ -35,9 +35,10 @@ MAY_IMPORT = {
     "web": {*_DECISIONS, "client", "inventory"},
     "controller": {*_DECISIONS, *_REACH, "monitoring", "notifications", "raftnode", "consensus"}
     | {"tls", "listener", "untrusted_files", "durable_file"},
-    "bootstrap": {*_DECISIONS, *_REACH, "controller", "tls", "socket_owner"},
-    "operations": {*_DECISIONS, *_REACH, "bootstrap", "tls"},
-    "migrations": {*_REACH, "bootstrap", "cluster", "status", "consensus", "raftnode"},
+    "runner": {"client", "hosts", "inventory"},
+    "bootstrap": {*_DECISIONS, *_REACH, "runner", "controller", "tls", "socket_owner"},
+    "operations": {*_DECISIONS, *_REACH, "runner", "bootstrap", "tls"},
+    "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
 EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting"}

@@ -6,9 +6,9 @@ import inspect
 import re
 
 from raftctl.bootstrap.install.units import mysqld_drop_in
-from raftctl.cli.commands.change_primary import CHANGE_SECONDS
 from raftctl.cli.commands.controller import pre_stop
 from raftctl.member_files.layout import HostLayout
+from raftctl.operations.requests import CHANGE_SECONDS
 from raftctl.planner.semi_sync.switchover import PREPARE_SECONDS, SWITCHOVER_SECONDS
 
 

@@ -40,25 +40,27 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
     Example: raftctl bootstrap --dry-run
     """
-    from raftctl.bootstrap.run import TIMEOUT_SECONDS
+    from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import managed_cluster
     from raftctl.migrations.run import bootstrap as run
 
     cluster = managed_cluster(options)
+    timeout = options.timeout or TIMEOUT_SECONDS
     try:
-        if dry_run or not yes:
-            plan = run(cluster, dry_run=True)
-            if dry_run:
-                show_findings(plan.warnings)
-                show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
-                return
-            if plan.changed:
-                show_findings(plan.warnings)
-                approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
-        with _ended_like_ctrl_c(), shown() as progress:
-            report = run(cluster, progress=progress, by=requester(), timeout=options.timeout or TIMEOUT_SECONDS)
+        with begin(cluster, dry_run=dry_run) as runner:
+            if dry_run or not yes:
+                plan = run(cluster, dry_run=True, runner=runner)
+                if dry_run:
+                    show_findings(plan.warnings)
+                    show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
+                    return
+                if plan.changed:
+                    show_findings(plan.warnings)
+                    approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
+            with _ended_like_ctrl_c(), shown() as progress:
+                report = run(cluster, progress=progress, by=requester(), timeout=timeout, runner=runner)
     except PreflightError as error:
         show_findings(error.findings)
         require_any_host(cluster, error.findings)

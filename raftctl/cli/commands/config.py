@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from raftctl.cli.app import App, Output
-from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings
+from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
 from raftctl.errors import RaftctlError, RefusedError, UsageError
@@ -177,10 +177,8 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms
     _check_timers(state, settings)
     after = as_written(settings, state.engine)
     plan = _differences(as_written(state.settings, state.engine), after) + _consequences(now, state, settings)
-    moves_vip = [state.settings.vip_address, state.settings.vip_interface] != [
-        settings.vip_address,
-        settings.vip_interface,
-    ]
+    old = state.settings
+    moves_vip = (old.vip_address, old.vip_interface) != (settings.vip_address, settings.vip_interface)
     if moves_vip:
         from raftctl.cli.commands import config_vip
 
@@ -202,7 +200,7 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms
     result(plan or [UNCHANGED], value, options.output)
     if late:
         text = f"the setting is changed, but {', '.join(late)} may still acknowledge from memory: see `raftctl status`"
-        line(text, "yellow", label="warning: ", file=sys.stderr)
+        warn(text)
     if moves_vip and settings.vip_address:
         config_vip.wait_until_held(cluster, settings.vip_address, options.timeout)
 

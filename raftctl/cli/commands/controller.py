@@ -109,11 +109,11 @@ def try_login(config: Config, member: Annotated[str, typer.Argument(metavar="MEM
 
 
 @app.command("give-back", hidden=True)
-def give_back(
+def restore_settings(
     config: Config, primary: Annotated[bool, typer.Option("--primary", help="This server stays the primary.")] = False
 ) -> None:
     """Give mysqld the values that it had before bootstrap. The controller must be stopped."""
-    from raftctl.bootstrap.undo import give_back as restore
+    from raftctl.bootstrap.undo import restore_settings as restore
 
     restore(config, is_primary=primary)
 

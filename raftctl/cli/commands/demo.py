@@ -32,6 +32,7 @@ from raftctl.sandbox.up import bring_up
 from raftctl.sandbox.writer import RETRY_SECONDS, Writer
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
+from raftctl.waiting import Deadline
 
 WAIT_SECONDS = 60.0
 PATIENCE_SECONDS = 10.0  # timeout for one write, long enough for a busy disk
@@ -199,13 +200,11 @@ def _at(login: Login, host: str, port: int) -> Endpoint:
 
 
 def _wait(cluster: Cluster, condition: Callable[[ClusterStatus], bool], what: str) -> ClusterStatus:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while True:
-        status = cluster.status()
-        if condition(status):
-            return status
-        _require(time.monotonic() < deadline, what)
-        time.sleep(0.05)
+    for _ in Deadline(WAIT_SECONDS).tries(0.05):
+        if condition(status := cluster.status()):
+            break
+    _require(condition(status), what)
+    return status
 
 
 def _is_equal(status: ClusterStatus) -> bool:

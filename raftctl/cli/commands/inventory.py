@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING, Any
 
 from raftctl.cli.app import Output
+from raftctl.cli.confirmation import warn
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.views.render import Cell, Column, console, emit, line, table
+from raftctl.cli.views.render import Cell, Column, console, emit, table
 from raftctl.errors import HostError
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ def inventory(options: Options) -> None:
     for number, cluster in enumerate(clusters):
         _show(cluster, wide=options.wide, is_first=number == 0)
     for warning in warnings:
-        line(warning, "yellow", label="warning: ", file=sys.stderr)
+        warn(warning)
 
 
 def _host(host: InventoryHost, warnings: list[str]) -> dict[str, Any]:

@@ -1,24 +1,22 @@
-"""What `pause` and `member drain` share: their options, and the cluster version that they need."""
+"""Planned maintenance: `raftctl pause` and `resume`, `raftctl member drain` and `undrain`."""
 
 from __future__ import annotations
 
 import sys
-import time
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from raftctl.cli.app import Output
-from raftctl.cli.confirmation import DryRun, approved, show_plan
+from raftctl.cli.confirmation import DryRun, approved, show_plan, warn
 from raftctl.cli.options import Options, members, with_options
-from raftctl.cli.views import render
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError, RefusedError, UsageError
+from raftctl.waiting import Deadline
 
 if TYPE_CHECKING:
-    from raftctl.status.model import ClusterStatus
-
-DECISION_SECONDS = 10.0
+    from raftctl.operations.requests import MemberRequest
+    from raftctl.status.model import ClusterStatus, MemberRow
 
 For = Annotated[
     str | None, typer.Option("--for", metavar="DURATION", help="End by itself after this time, such as 90m or 2h.")
@@ -26,20 +24,10 @@ For = Annotated[
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Reason, shown in status and history.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask, even if the cluster version rises.")]
 NeverAsks = Annotated[bool, typer.Option("--yes", "-y", hidden=True)]  # accepted for consistency
-
-if TYPE_CHECKING:
-    from raftctl.client.cluster import Cluster
-    from raftctl.status.model import MemberRow
-
-POLL_SECONDS = 0.1
-
 Name = Annotated[str, typer.Argument(metavar="NAME", autocompletion=members, help="The member, as in the inventory.")]
 
-if TYPE_CHECKING:
-    from raftctl.status.model import ClusterStatus
 
-
-def seconds_of(duration: str | None) -> float:
+def _seconds_of(duration: str | None) -> float:
     """Return the seconds of `--for`, 0 without it. Raises UsageError."""
     from raftctl.cluster.maintenance import SECONDS_MAX
     from raftctl.inventory.fields import parse_duration
@@ -56,7 +44,7 @@ def seconds_of(duration: str | None) -> float:
     return seconds
 
 
-def version_steps(now: ClusterStatus) -> list[str]:
+def _version_steps(now: ClusterStatus) -> list[str]:
     """Return a step for the plan if the cluster version must rise. Raises RefusedError if a member is too old."""
     from raftctl.cluster.state import FIRST_CLUSTER_VERSION, MAINTENANCE_VERSION
     from raftctl.cluster.versions import FIRST_RELEASE
@@ -69,15 +57,12 @@ def version_steps(now: ClusterStatus) -> list[str]:
     return [f"cluster version: {version} -> {MAINTENANCE_VERSION}. This ends the way back to raftctl {FIRST_RELEASE}"]
 
 
-def confirm_rise(steps: list[str], output: Output, *, yes: bool) -> None:
+def _confirm_rise(steps: list[str], output: Output, *, yes: bool) -> None:
     """Ask a person before the cluster version rises. A backup script goes on, with a warning."""
     if steps and sys.stdin.isatty() and not yes:
         approved("Raise the cluster version?", steps, output, yes=False)
     elif steps:
-        render.line(steps[0], "yellow", label="warning: ", file=sys.stderr)
-
-
-# `raftctl member drain` and `undrain`: maintenance on one member.
+        warn(steps[0])
 
 
 @with_options
@@ -91,21 +76,20 @@ def drain(
 
     Example: raftctl member drain db3 --for 2h
     """
-    from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.wording import drain_text
     from raftctl.cluster.request_bodies import DrainRequest
+    from raftctl.operations.requests import MemberRequest
 
-    seconds, timeout = seconds_of(duration), options.timeout or DECISION_SECONDS
-    cluster = open_cluster(options)
-    now = cluster.require_quorum(options.timeout)
-    name = cluster.inventory.full_name(name, (row.name for row in now.members))
-    body, rise = DrainRequest(name=name, seconds=seconds, reason=reason, by=requester()), version_steps(now)
-    plan = [*cluster.post(now, "/v1/members/drain?dry_run=1", body, timeout)["plan"], *rise]
+    request = MemberRequest.open(
+        options, "drain", DrainRequest(name=name, seconds=_seconds_of(duration), reason=reason)
+    )
+    name, rise = request.name, _version_steps(request.before)
+    plan = [*request.plan(), *rise]
     if dry_run:
         show_plan(plan, options.output)
         return
-    confirm_rise(rise, options.output, yes=yes)
-    row = _once_known(cluster, name, cluster.post(now, "/v1/members/drain", body, timeout)["index"], timeout)
+    _confirm_rise(rise, options.output, yes=yes)
+    row = _carry_out(request)
     _report(options, row, "drain", drain_text(row) if row.drained_until else f"the drain of {name} has ended already")
 
 
@@ -115,40 +99,31 @@ def undrain(options: Options, name: Name, dry_run: DryRun = False, yes: NeverAsk
 
     Example: raftctl member undrain db3
     """
-    from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import UndrainRequest
+    from raftctl.operations.requests import MemberRequest
 
-    timeout, cluster = options.timeout or DECISION_SECONDS, open_cluster(options)
-    now = cluster.require_quorum(options.timeout)
-    name = cluster.inventory.full_name(name, (row.name for row in now.members))
-    path, body = "/v1/members/undrain", UndrainRequest(name=name, by=requester())
-    version_steps(now)  # refuses if the leader may be too old to know the path
+    request = MemberRequest.open(options, "undrain", UndrainRequest(name=name))
+    _version_steps(request.before)  # refuses if the leader may be too old to know the path
     if dry_run:
-        show_plan(cluster.post(now, f"{path}?dry_run=1", body, timeout)["plan"], options.output)
-        return
-    row = _once_known(cluster, name, cluster.post(now, path, body, timeout)["index"], timeout)
-    _report(options, row, "undrain", f"{name} is not drained")
+        show_plan(request.plan(), options.output)
+    else:
+        _report(options, _carry_out(request), "undrain", f"{request.name} is not drained")
 
 
-def _once_known(cluster: Cluster, name: str, index: int, seconds: float) -> MemberRow:
+def _carry_out(request: MemberRequest) -> MemberRow:
     """Wait until the member's own controller knows the change: a backup tool may stop the applier right afterwards."""
-    deadline = time.monotonic() + seconds
-    while True:
-        row = next((row for row in cluster.status(seconds).members if row.name == name), None)
-        if row is not None and (row.raft.applied_index is None or row.raft.applied_index >= index):
+    request.send()
+    for _ in Deadline(request.seconds).tries():
+        row = next((row for row in request.cluster.status(request.seconds).members if row.name == request.name), None)
+        if row is not None and (row.raft.applied_index is None or row.raft.applied_index >= request.index):
             return row
-        if time.monotonic() >= deadline:
-            text = f"the change is decided, but {name}'s controller has not learned of it"
-            raise RaftctlError(text, hint="see `raftctl status`")
-        time.sleep(POLL_SECONDS)
+    text = f"the change is decided, but {request.name}'s controller has not learned of it"
+    raise RaftctlError(text, hint="see `raftctl status`")
 
 
 def _report(options: Options, row: MemberRow, change: str, text: str) -> None:
     value = {"member": row.name, "change": change, "done": True, "text": text, "drained_until": row.drained_until}
     result([text], value, options.output)
-
-
-# `raftctl pause` and `raftctl resume`: stop and restart automatic failover.
 
 
 @with_options
@@ -162,7 +137,7 @@ def pause(
 
     Example: raftctl pause --for 2h --reason "new switch"
     """
-    _change(options, paused=True, seconds=seconds_of(duration), reason=reason, dry_run=dry_run, yes=yes)
+    _change(options, paused=True, seconds=_seconds_of(duration), reason=reason, dry_run=dry_run, yes=yes)
 
 
 @with_options
@@ -175,23 +150,23 @@ def resume(options: Options, dry_run: DryRun = False, yes: NeverAsks = False) ->
 
 
 def _change(options: Options, *, paused: bool, seconds: float, reason: str, dry_run: bool, yes: bool) -> None:
-    from raftctl.client.cluster import open_cluster, requester
     from raftctl.cluster.request_bodies import PauseRequest
     from raftctl.inventory.fields import format_duration
+    from raftctl.operations.requests import Request
 
-    cluster = open_cluster(options)
-    now = cluster.require_quorum(options.timeout)
-    length, rise = (f" for {format_duration(seconds)}", version_steps(now)) if seconds else ("", [])
+    body = PauseRequest(reason=reason, seconds=seconds or None)
+    request = Request.open(options, "pause" if paused else "resume", body)
+    cluster, now = request.cluster, request.before
+    length, rise = (f" for {format_duration(seconds)}", _version_steps(now)) if seconds else ("", [])
     done = f"automatic failover of {cluster.name} is {'paused' if paused else 'not paused'}{length}"
     changes = now.paused != paused or bool(seconds or (now.pause and now.pause.until))
     if dry_run:
-        step = f"{'pause' if paused else 'resume'} automatic failover of {cluster.name}{length}"
+        step = f"{request.kind} automatic failover of {cluster.name}{length}"
         show_plan([step, *rise] if changes else [f"nothing to do: {done}{_since(now)}"], options.output)
         return
     if changes:
-        confirm_rise(rise, options.output, yes=yes)
-        body = PauseRequest(by=requester(), reason=reason, seconds=seconds or None)
-        cluster.post(now, "/v1/pause" if paused else "/v1/resume", body, options.timeout or DECISION_SECONDS)
+        _confirm_rise(rise, options.output, yes=yes)
+        request.send()
     result([done + ("" if changes else _since(now))], {"paused": paused, "changed": changes}, options.output)
 
 

@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
 import shlex
-import sys
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.commands.change_primary import CHANGE_SECONDS, carry_out
-from raftctl.cli.confirmation import DryRun, Yes, approved
+from raftctl.cli.confirmation import DryRun, Yes, approved, warn
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
-from raftctl.cli.views.render import line, result
+from raftctl.cli.views.render import result
 from raftctl.client.selection import Via
 from raftctl.errors import RaftctlError, UsageError
 
 if TYPE_CHECKING:
-    from raftctl.client.cluster import Cluster
     from raftctl.operations.restart import RollingRestart
-    from raftctl.status.model import ClusterStatus
 
 Names = Annotated[
     list[str] | None,
@@ -39,56 +34,39 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
 
     Example: raftctl restart --dry-run
     """
-    from raftctl.bootstrap.credentials.files import exclusive
     from raftctl.client.cluster import open_cluster
     from raftctl.client.lookup import require_operator
+    from raftctl.operations.restart import RollingRestart
+    from raftctl.runner.steps import operation, plan_of
 
     if not all(name.strip() for name in names or ()):
         raise UsageError("a name is empty", hint="give the names of members, or none to restart all")
     cluster = open_cluster(options)
     require_operator(cluster.inventory)
-    # Two runs would both see a healthy cluster, and stop two members at once.
-    with contextlib.nullcontext() if dry_run else exclusive(cluster.inventory.credentials):
-        _restart(cluster, names or (), options, dry_run=dry_run, yes=yes)
-
-
-def _restart(cluster: Cluster, names: Sequence[str], options: Options, *, dry_run: bool, yes: bool) -> None:
-    from raftctl.client.cluster import requester
-    from raftctl.cluster.request_bodies import SwitchoverRequest
-    from raftctl.operations.restart import RollingRestart
-    from raftctl.operations.restart_plan import describe, warning
-
-    rolling = RollingRestart(cluster, timeout=options.timeout)
-    with shown(lines=False) as progress:
-        status, plan, target = rolling.prepare(names, progress)
-    question = f"Restart mysqld on {', '.join(plan.names)}?"
-    lines = [*describe(status, plan, target), *rolling.warnings]
-    if not approved(question, lines, options.output, dry_run=dry_run, yes=yes):
-        return
-    if yes:  # it shows no plan
-        for caution in filter(None, [warning(status, plan), *rolling.warnings]):
-            line(caution, "yellow", label="warning: ", file=sys.stderr)
-
-    def switch_over(before: ClusterStatus, planned: dict[str, Any]) -> str:
-        body = SwitchoverRequest(target=planned.get("target"), by=requester())
-        hook_seconds, timeout = float(planned.get("hook_seconds", 0)), options.timeout or CHANGE_SECONDS
-        return carry_out(cluster, before, "switchover", body, timeout=timeout, hook_seconds=hook_seconds).primary
-
-    began = time.monotonic()
-    try:
-        with shown() as progress:
-            rolling.run(switch_over, progress)
-    except KeyboardInterrupt:
-        interrupted = RaftctlError("interrupted; a restart or switchover that has begun goes on")
-        _add_way_on(interrupted, rolling, options)
-        raise interrupted from None
-    except RaftctlError as error:
-        _add_way_on(error, rolling, options)
-        raise
+    with operation(cluster.inventory, "restart", dry_run=dry_run) as runner:
+        rolling = RollingRestart(cluster, runner.progress, timeout=options.timeout)
+        with shown(lines=False) as progress:
+            steps = rolling.prepare(names or (), progress)
+        question = f"Restart mysqld on {', '.join(rolling.left)}?"
+        if not approved(question, plan_of(steps), options.output, dry_run=dry_run, yes=yes):
+            return
+        for caution in rolling.warnings if yes else ():  # --yes shows no plan
+            warn(caution)
+        began, before = time.monotonic(), rolling.primary
+        try:
+            with shown() as progress:
+                runner.run(steps, progress)
+        except KeyboardInterrupt:
+            interrupted = RaftctlError("interrupted; a restart or switchover that has begun goes on")
+            _add_way_on(interrupted, rolling, options)
+            raise interrupted from None
+        except RaftctlError as error:
+            _add_way_on(error, rolling, options)
+            raise
     seconds, primary = time.monotonic() - began, rolling.primary
-    role = "is still the primary" if primary == plan.primary else "is now the primary"
+    role = "is still the primary" if primary == before else "is now the primary"
     text = f"restarted mysqld on {', '.join(rolling.done)} in {seconds:.0f} s; {primary} {role} of {cluster.name}"
-    value = {"restarted": rolling.done, "primary": primary, "before": plan.primary, "seconds": round(seconds, 3)}
+    value = {"restarted": rolling.done, "primary": primary, "before": before, "seconds": round(seconds, 3)}
     result([text], value, options.output)
 
 

@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.app import App
-from raftctl.cli.confirmation import DryRun, Yes, approved
+from raftctl.cli.confirmation import DryRun, Yes, run_approved
 from raftctl.cli.options import Options, with_options
-from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 
 if TYPE_CHECKING:
@@ -38,15 +37,15 @@ def certificates(options: Options, authority: Authority = False, dry_run: DryRun
     """
     from raftctl.client.lookup import managed_cluster
     from raftctl.operations import certificate_rotation as rotation
+    from raftctl.runner.steps import operation
 
     cluster = managed_cluster(options)
-    plan = rotation.plan_certificates(cluster, authority=authority)
-    if not approved(f"Replace the certificates of {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
-        return
-    new_authority = authority or rotation.is_unfinished(cluster.credentials)
-    timeout = options.timeout or rotation.TIMEOUT_SECONDS
-    with shown() as progress:
-        rotation.rotate_certificates(cluster, authority=authority, progress=progress, timeout=timeout)
+    question = f"Replace the certificates of {cluster.name}?"
+    with operation(cluster, "rotate certificates", dry_run=dry_run) as runner:
+        new_authority = authority or rotation.is_unfinished(cluster.credentials)
+        steps = rotation.rotate_certificates(cluster, options.timeout or rotation.TIMEOUT_SECONDS, authority=authority)
+        if not run_approved(runner, question, steps, options.output, dry_run=dry_run, yes=yes):
+            return
     _report(options, cluster, "certificates", ", and its ca.crt to HAProxy and Prometheus" if new_authority else "")
 
 
@@ -60,15 +59,15 @@ def passwords(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     Example: raftctl rotate passwords --dry-run
     """
     from raftctl.client.lookup import managed_cluster
-    from raftctl.operations.password_rotation import TIMEOUT_SECONDS, plan_passwords, rotate_passwords
+    from raftctl.operations.password_rotation import TIMEOUT_SECONDS, rotate_passwords
+    from raftctl.runner.steps import operation
 
     cluster = managed_cluster(options)
-    plan = plan_passwords(cluster)
-    if not approved(f"Replace the passwords of {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
-        return
-    with shown() as progress:
-        rotate_passwords(cluster, progress=progress, timeout=options.timeout or TIMEOUT_SECONDS)
-    _report(options, cluster, "passwords")
+    question = f"Replace the passwords of {cluster.name}?"
+    with operation(cluster, "rotate passwords", dry_run=dry_run) as runner:
+        steps = rotate_passwords(cluster, runner.progress, options.timeout or TIMEOUT_SECONDS)
+        if run_approved(runner, question, steps, options.output, dry_run=dry_run, yes=yes):
+            _report(options, cluster, "passwords")
 
 
 def _report(options: Options, cluster: ClusterInventory, what: str, also: str = "") -> None:

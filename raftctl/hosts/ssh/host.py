@@ -1,19 +1,17 @@
 """A host behind SSH.
 
 Commands run in an SSH session, as root through sudo. Files are copied through the standard input and output of such
-commands. The host needs a POSIX shell, GNU coreutils, python3 (for `dial_unix`), and sudo without a password unless the
+commands. The host needs a POSIX shell, GNU coreutils, python3 (for scripts), and sudo without a password unless the
 login is root. SFTP is not used, because sudo does not apply to it."""
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import inspect
 import select
 import shlex
 import socket
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
@@ -23,9 +21,9 @@ import paramiko
 from raftctl import socket_owner
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult, python_command
-from raftctl.hosts.services import remaining
 from raftctl.hosts.ssh.connection import SSHConnection, SSHConnections
 from raftctl.inventory.model import PYTHON, SSHAccess
+from raftctl.waiting import Deadline
 
 FILE_SECONDS: Final = 30.0
 TRANSFER_SECONDS_PER_MEGABYTE: Final = 5.0
@@ -100,20 +98,20 @@ class SSHHost:
         program = argv[0]
         # `timeout` kills the command and its children even if the connection is gone
         guarded = ["timeout", "--signal=KILL", f"{timeout:.3f}", *argv]
-        began = time.monotonic()
-        result = self._exec(guarded, data=data, deadline=began + timeout + _GRACE_SECONDS, what=program)
-        if result.status in _KILLED and time.monotonic() - began >= timeout:
+        allowed = Deadline(timeout)
+        result = self._exec(guarded, data=data, deadline=Deadline(timeout + _GRACE_SECONDS), what=program)
+        if result.status in _KILLED and allowed.has_passed:
             raise HostError(f"{self.name}: {program} did not finish within {timeout:g} s")
         if check and result.status != 0:
             causes = filter(None, [result.last_error])
             raise HostError(f"{self.name}: {program} failed with status {result.status}", causes=causes)
         return result
 
-    def _exec(self, argv: Sequence[str], *, data: bytes, deadline: float, what: str) -> CommandResult:
+    def _exec(self, argv: Sequence[str], *, data: bytes, deadline: Deadline, what: str) -> CommandResult:
         with self._translated(f"cannot run {what}"):
             connection, channel = self._open_session(deadline, what)
             try:
-                channel.settimeout(remaining(deadline))
+                channel.settimeout(deadline.left)
                 channel.exec_command(shlex.join(["sh", "-c", _TO_END_OF_INPUT, "sh", *self._prefix(connection), *argv]))
                 threading.Thread(target=_send, args=(channel, data), daemon=True, name="ssh-stdin").start()
                 result = _collect(channel, deadline)
@@ -125,17 +123,17 @@ class SSHHost:
         self._check_sudo(result)
         return result
 
-    def _open_session(self, deadline: float, what: str) -> tuple[SSHConnection, paramiko.Channel]:
+    def _open_session(self, deadline: Deadline, what: str) -> tuple[SSHConnection, paramiko.Channel]:
         """Open a session. If the shared connection has ended, reconnect and retry once.
 
         The retry is safe because no command was sent yet. The caller releases the connection's `sessions` semaphore.
         Raises SSHException, OSError, EOFError and HostError."""
         for may_try_again in (True, False):
             connection = self._connection()
-            if not connection.sessions.acquire(timeout=remaining(deadline)):
+            if not connection.sessions.acquire(timeout=deadline.left):
                 break
             try:
-                return connection, connection.transport.open_session(timeout=remaining(deadline))
+                return connection, connection.transport.open_session(timeout=deadline.left)
             except (paramiko.SSHException, OSError, EOFError):
                 connection.sessions.release()
                 if connection.transport.is_active() or not may_try_again:
@@ -184,18 +182,21 @@ class SSHHost:
 
     def dial_unix(self, path: str, *, timeout: float, unit: str = "") -> socket.socket:
         """Connect through a small Python program, which runs in its own SSH session."""
-        deadline = time.monotonic() + timeout
+        relay = inspect.getsource(socket_owner) + _RELAY
+        return self.dial_script(relay, path, unit, what=f"cannot reach {path}", timeout=timeout)
+
+    def dial_script(self, script: str, *arguments: str, what: str, timeout: float) -> socket.socket:
+        deadline = Deadline(timeout)
         connection = self._connection()
-        relay = python_command(self.python, inspect.getsource(socket_owner) + _RELAY, path, unit)
-        command = shlex.join([*self._prefix(connection), *relay])
-        with self._translated(f"cannot reach {path}"):
-            channel = connection.transport.open_session(timeout=remaining(deadline))
-            channel.settimeout(remaining(deadline))
+        command = shlex.join([*self._prefix(connection), *python_command(self.python, script, *arguments)])
+        with self._translated(what):
+            channel = connection.transport.open_session(timeout=deadline.left)
+            channel.settimeout(deadline.left)
             channel.exec_command(command)
             if channel.recv(1) != b"+":
                 reason = CommandResult(-1, b"", channel.makefile_stderr("rb").read(4096)).last_error
                 channel.close()
-                raise HostError(f"{self.name}: cannot reach {path}", causes=[reason])
+                raise HostError(f"{self.name}: {what}", causes=[reason])
             channel.settimeout(None)
             return as_socket(channel)
 
@@ -225,7 +226,7 @@ def _send(channel: paramiko.Channel, data: bytes) -> None:
         channel.shutdown_write()
 
 
-def _collect(channel: paramiko.Channel, deadline: float) -> CommandResult | None:
+def _collect(channel: paramiko.Channel, deadline: Deadline) -> CommandResult | None:
     """Return the result of the command, None if it still runs at `deadline`."""
     stdout, stderr = bytearray(), bytearray()
     while True:
@@ -236,19 +237,16 @@ def _collect(channel: paramiko.Channel, deadline: float) -> CommandResult | None
             stderr += channel.recv_stderr(1 << 20)
         if ended:
             break
-        if time.monotonic() >= deadline:
+        if deadline.has_passed:
             return None
-        select.select([channel], [], [], min(remaining(deadline), 1.0))
-    if not channel.status_event.wait(remaining(deadline)):
+        select.select([channel], [], [], min(deadline.left, 1.0))
+    if not channel.status_event.wait(deadline.left):
         return None
     return CommandResult(channel.exit_status, bytes(stdout), bytes(stderr))
 
 
-# Turn an SSH channel into a real socket, which TLS and PyMySQL need.
-
-
 def as_socket(stream: paramiko.Channel) -> socket.socket:
-    """Return a socket that is connected to `stream` until either side closes.
+    """Return a socket that is connected to `stream` until either side closes. TLS and PyMySQL need a real one.
 
     This is safer than a forwarded port, because other local processes cannot connect to the socket."""
     ours, theirs = socket.socketpair()
@@ -257,15 +255,15 @@ def as_socket(stream: paramiko.Channel) -> socket.socket:
         _copy(ours.recv, stream.sendall)
         hung_up = select.poll()
         hung_up.register(ours, select.POLLHUP)
-        with contextlib.suppress(OSError, EOFError):
+        with suppress(OSError, EOFError):
             # Another thread's close can overtake a separate EOF, and sshd then ends the whole connection.
             (stream.close if hung_up.poll(0) else stream.shutdown_write)()
 
     def inwards() -> None:
         _copy(stream.recv, ours.sendall)
-        with contextlib.suppress(OSError):
+        with suppress(OSError):
             ours.shutdown(socket.SHUT_RDWR)  # ends `outwards`, which waits in recv
-        with contextlib.suppress(OSError, EOFError):  # the connection may be gone already
+        with suppress(OSError, EOFError):  # the connection may be gone already
             stream.close()
         outward.join()
         ours.close()
@@ -277,6 +275,6 @@ def as_socket(stream: paramiko.Channel) -> socket.socket:
 
 
 def _copy(read: Callable[[int], bytes], write: Callable[[bytes], None]) -> None:
-    with contextlib.suppress(OSError, EOFError):
+    with suppress(OSError, EOFError):
         while data := read(_CHUNK):
             write(data)

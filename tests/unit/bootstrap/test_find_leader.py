@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftctl.bootstrap.formation import find_leader, wait_for_leader
+from raftctl.bootstrap.formation import leader_among, wait_for_leader
 from raftctl.errors import NoQuorumError
 
 FOLLOWER = SimpleNamespace(raft=SimpleNamespace(state="follower"))
@@ -16,8 +16,7 @@ FOLLOWER = SimpleNamespace(raft=SimpleNamespace(state="follower"))
 @pytest.mark.parametrize(("members", "silent", "too_few"), [(3, 1, False), (3, 2, True), (4, 1, False), (4, 2, True)])
 def test_half_of_the_controllers_are_too_few(members: int, silent: int, too_few: bool) -> None:
     answers: Any = {f"db{number}": "refused" if number < silent else FOLLOWER for number in range(members)}
-    api: Any = SimpleNamespace(fetch_all=lambda *_: answers)
-    assert str(find_leader(api, answers)).startswith("too few" if too_few else "enough")
+    assert str(leader_among(answers)).startswith("too few" if too_few else "enough")
 
 
 def test_each_silent_controller_is_a_cause() -> None:

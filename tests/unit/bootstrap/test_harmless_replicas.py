@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import msgspec
 
-from raftctl.bootstrap.seed import find_harmless
+from raftctl.bootstrap.seed import find_empty_errant
 from raftctl.controller.watchers.errant_repair import HarmlessWatch, proof_mark
 from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.connection.errors import StatementTimeout
@@ -26,7 +26,7 @@ def server(letter, executed, *, follows="", purged="", read_only="ON"):
 
 
 def harmless(*, writes="", **servers):
-    return find_harmless(servers, lambda _, suspects: suspects - gtids(writes))
+    return find_empty_errant(servers, lambda _, suspects: suspects - gtids(writes))
 
 
 def test_only_what_the_binary_log_proves_is_harmless():
@@ -77,4 +77,4 @@ def test_a_proof_that_fails_proves_nothing_about_that_replica():
         return suspects
 
     replicas = {"db2": server("B", "A:1-9,B:1", follows="A"), "db3": server("C", "A:1-9,C:1", follows="A")}
-    assert find_harmless({"db1": server("A", "A:1-9"), **replicas}, examine) == {"db3": gtids("C:1")}
+    assert find_empty_errant({"db1": server("A", "A:1-9"), **replicas}, examine) == {"db3": gtids("C:1")}

@@ -12,6 +12,7 @@ from raftctl.bootstrap import rolling
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Pause
 from raftctl.errors import RaftctlError
+from raftctl.runner.steps import Runner
 from tests.support.member_facts import cut_off, healthy, with_mysql_state, with_state
 
 
@@ -33,7 +34,7 @@ class Hosts:
 
         monkeypatch.setattr(rolling, "start_units", restart)
         plans = [SimpleNamespace(host=SimpleNamespace(name=name, member=self.members[name])) for name in names]
-        rolling.change_in_turn(
+        steps = rolling.change_in_turn(
             self,
             self.members,
             plans,
@@ -41,6 +42,7 @@ class Hosts:
             progress=lambda _: None,
             timeout=0,
         )
+        Runner().run(steps, print)
 
 
 def test_the_primary_comes_last(monkeypatch):

@@ -70,7 +70,7 @@ def simulated(monkeypatch):
 
 
 def test_the_primary_stays_closed_beside_a_replica_with_unproven_transactions(monkeypatch):
-    monkeypatch.setattr(server_change, "harmless_among", failing(StatementTimeout))
+    monkeypatch.setattr(server_change, "without_row_changes", failing(StatementTimeout))
     primary = Server("db1", is_replica=False, plugins=NEW)
     lines = undo.put_back([], primary, [Server("db2", plugins=NEW, executed="A:1-9,B:1")], may_be_formed=False)
     assert (primary.values["read_only"], "db2" in lines[0]) == ("ON", True)

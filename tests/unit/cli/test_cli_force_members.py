@@ -14,9 +14,11 @@ from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.inventory.load import load_inventory
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.operations import force_members
 from raftctl.planner.forced import SurvivorProbe
+from raftctl.runner.steps import operation
 from tests.support.member_facts import cluster_state, gtids, healthy, replace, replica_mysqld
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
@@ -231,3 +233,11 @@ def with_one_to_fence(orders, monkeypatch) -> Hosts:
     hosts = Hosts({"db2": gtids(100), "db3": gtids(100)})
     hosts.replace(monkeypatch, planned, planned)
     return hosts
+
+
+def test_a_long_operation_does_not_block_it(orders, monkeypatch):
+    orders.serve(healthy())
+    Hosts({}).replace(monkeypatch, ALONE, ALONE)
+    with operation(load_inventory(orders.inventory).cluster(), "restart"):
+        done = CliRunner().invoke(app, ["-i", str(orders.inventory), "force-members", "db2", "--confirm", "orders"])
+    assert done.exit_code == 0, done

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import json
 from typing import Any
-from unittest.mock import MagicMock, Mock
+from unittest.mock import MagicMock
 
 import pytest
 import yaml
 from typer.testing import CliRunner, Result
 
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.credentials.files import exclusive
 from raftctl.bootstrap.set_up import PreflightError
-from raftctl.cli.commands import member
 from raftctl.cli.main import app
 from raftctl.errors import RefusedError
+from raftctl.inventory.load import load_inventory
 from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.operations import newcomer
+from raftctl.operations.requests import MemberRequest
+from raftctl.runner.steps import operation
 from tests.support.bootstrap_builders import a_mysql_facts
 from tests.support.fake_controllers import FakeCluster, Reply
 from tests.support.member_facts import gtids, healthy, primary_mysqld, replace
@@ -81,19 +82,25 @@ def test_a_host_that_the_inventory_does_not_know_exits_2(ready, raftctl):
 
 
 def test_other_commands_work_while_a_new_member_copies_the_data(orders, monkeypatch):
-    """Without a majority, the copy cannot end, and `force-members` must not wait for it."""
+    """Without a majority, the copy cannot end, and a repair must not wait for it."""
     orders.serve({name: replace(one, state=replace(one.state, joining=("db3",))) for name, one in healthy().items()})
     waited = []
 
     def wait(*_: Any) -> None:
-        with exclusive(orders.directory / ".raftctl" / "orders"):
+        with operation(load_inventory(orders.inventory).cluster(), "restart"):
             waited.append(True)
 
-    monkeypatch.setattr(newcomer, "Newcomer", lambda *_: Mock(findings=[]))
-    monkeypatch.setattr(member._Request, "wait", wait)
+    monkeypatch.setattr(newcomer, "Newcomer", lambda *_: MagicMock(findings=[]))
+    monkeypatch.setattr(MemberRequest, "wait", wait)
     arguments = ["-i", str(orders.inventory), "member", "add", "db3", "--force-rebuild", "db3"]
     done = CliRunner().invoke(app, arguments)
     assert (done.exit_code, waited) == (0, [True]), done
+
+
+def test_no_member_can_be_added_during_a_rotation_of_the_passwords(ready):
+    (ready.directory / ".raftctl/orders/secrets-next.json").touch()
+    done = CliRunner().invoke(app, ["-i", str(ready.inventory), "member", "add", "db3", "--yes"])
+    assert (done.exception.reason, ready.posts()) == ("rotation-unfinished", [])
 
 
 def add_a_host(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch, mysql: ServerFacts, **settings: Any) -> Result:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from raftctl import waiting
 from raftctl.cli.commands import restart as command
 from raftctl.cli.main import app
 from raftctl.cli.options import Options
@@ -87,8 +88,8 @@ def model(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Model:
     monkeypatch.setattr(Cluster, "status", lambda *_: made.status())
     monkeypatch.setattr(Cluster, "post", lambda *_: {"target": "db2"})
     monkeypatch.setattr(operation, "Mysqld", made.mysqld)
-    monkeypatch.setattr(operation, "time", SimpleNamespace(monotonic=lambda: made.now, sleep=made.sleep))
-    monkeypatch.setattr(command, "carry_out", made.switch_over)
+    monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: made.now, sleep=made.sleep))
+    monkeypatch.setattr(operation.PrimaryChange, "carry_out", made.switch_over)
     return made
 
 

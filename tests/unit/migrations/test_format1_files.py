@@ -20,9 +20,10 @@ from raftctl.controller.watchdog.protocol import WatchdogFiles, take_fencings
 from raftctl.errors import CorruptLogError, EarlierFormatError, HostError, RefusedError
 from raftctl.hosts.local import LocalHost
 from raftctl.member_files import config
-from raftctl.migrations.format1_files import migrate_credentials, migrate_members
+from raftctl.migrations.format1_files import migrate_credentials
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import Recovered, read_log
+from tests.support.format1_members import migrate_members
 
 NAMES = ("db1", "db2", "w1")
 
