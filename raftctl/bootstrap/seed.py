@@ -1,33 +1,45 @@
-"""Make a server a replica of the first primary: prove its login, copy the data with CLONE, let it catch up."""
+"""Make a server a replica of the first primary: prove its login, copy the data with CLONE, let it catch up.
+
+A replica keeps its data if its errant transactions changed no durable data, such as FLUSH LOGS in log rotation.
+Bootstrap only proves that, and gives the proof to the replica's controller. The running cluster then repairs them as it
+always does (`planner.local.errant_repair`), so bootstrap writes nothing that it could not undo."""
 
 from __future__ import annotations
 
+import contextlib
 import threading
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import reduce
 from typing import Final
 
 from raftctl.bootstrap.on_host import run_on_host
+from raftctl.bootstrap.primary import accepts_writes
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.cluster.codec import to_json
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
+from raftctl.controller.watchers.errant_repair import SEARCH_SECONDS, proof_mark
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
-from raftctl.hosts.reach import services_of
+from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.config import Secrets
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import replication_user
+from raftctl.mysql.binlog.row_changes import prove
+from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.certificates import read_certificate
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.erasing import clear
 from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.replication import replica as replication
 from raftctl.mysql.replication.clone import AfterClone, CloneProgress, clone_from, clone_progress
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
-from raftctl.waiting import poll
+from raftctl.waiting import Deadline, poll
 
 CLONE_SECONDS_MAX: Final = 24 * 3600.0  # enough for 500 GB at 6 MB/s
 RESTART_SECONDS_MAX: Final = 600.0  # mysqld opens the copied tablespaces and recovers
@@ -65,8 +77,8 @@ def catch_up(
     """Wait until the replica is connected, and less than half a second behind.
 
     Raises RefusedError if its replication stops, or if it gets no closer for `timeout` seconds."""
-    smallest, deadline, said = float("inf"), time.monotonic() + timeout, time.monotonic()
-    while True:
+    smallest, quiet = float("inf"), Deadline(_PROGRESS_SECONDS)
+    for deadline in Deadline(timeout).tries(0.02):
         target = gtid_executed(source)
         is_close = replication.wait_applied(replica, target, timeout=_LAG_SECONDS_MAX)
         seen = observe(replica)
@@ -79,14 +91,13 @@ def catch_up(
             return
         what = channel.receiver_error or f"it is {gap} transactions behind"
         if gap < smallest:
-            smallest, deadline = gap, time.monotonic() + timeout
-        elif time.monotonic() >= deadline:
-            hint = "commits would wait for it. Run the same command again when there are fewer writes"
-            raise RefusedError(f"{name} does not catch up: {what}", reason="lagging", hint=hint)
-        if time.monotonic() - said >= _PROGRESS_SECONDS:
-            said = time.monotonic()
+            smallest = gap
+            deadline.restart(timeout)
+        if quiet.has_passed:
+            quiet.restart(_PROGRESS_SECONDS)
             progress(f"waiting: {name}: {what}")
-        time.sleep(0.02)
+    hint = "commits would wait for it. Run the same command again when there are fewer writes"
+    raise RefusedError(f"{name} does not catch up: {what}", reason="lagging", hint=hint)
 
 
 def trusted_source(host: InventoryHost, source: InventoryHost, secrets: Secrets) -> Source:
@@ -150,3 +161,40 @@ def _report(name: str, endpoint: Endpoint, done: threading.Event, progress: Call
         if state is not None and state.bytes_estimated:
             percent = 100 * state.bytes_done // state.bytes_estimated
             progress(f"waiting: {name}: {state.stage.lower()} {percent} % of {state.bytes_estimated >> 20} MiB")
+
+
+def without_row_changes(login: Endpoint, suspects: GTIDSet) -> GTIDSet:
+    """Return those of a server's transactions `suspects` that its binary log proves harmless. Raises MySQLError."""
+    if not suspects:
+        return suspects
+    with log_in(login) as conn:
+        return prove(conn, suspects, timeout=SEARCH_SECONDS).gtids
+
+
+def find_empty_errant(
+    servers: Mapping[str, ServerFacts], examine: Callable[[str, GTIDSet], GTIDSet]
+) -> dict[str, GTIDSet]:
+    """Return the harmless errant transactions of each replica that has some. `examine(name, suspects)` proves them.
+
+    An empty transaction hides whatever else gets its GTID. So one with another server's UUID counts only if that server
+    has it as a harmless one, too."""
+    followed = {channel.source_uuid for server in servers.values() for channel in server.channels}
+    sources = [server for server in servers.values() if server.server_uuid in followed]
+    roots = [one for one in sources if not one.channels] or [one for one in sources if accepts_writes(one)]
+    known = reduce(GTIDSet.__or__, (root.gtid_executed for root in roots), GTIDSet())
+    proven: dict[str, GTIDSet] = {}
+    for name, server in servers.items():
+        if roots and server.channels and (suspects := server.gtid_executed - known - server.gtid_purged):
+            with contextlib.suppress(MySQLError):  # without a proof they stay errant, and the refusal names the repair
+                proven[name] = examine(name, suspects)
+    for owner, server in servers.items():
+        own = proven.get(owner, GTIDSet())
+        proven = {name: gtids - (gtids.restrict(server.server_uuid) - own) for name, gtids in proven.items()}
+    return {name: gtids for name, gtids in proven.items() if gtids}
+
+
+def announce_empty_errant(host: InventoryHost, login: Endpoint, gtids: GTIDSet) -> None:
+    """Give the proof to the host's controller before it starts: a restart may have purged the evidence."""
+    with log_in(login) as conn:
+        name, content = proof_mark(variables.read(conn, "server_uuid"), variables.gtid_executed(conn), gtids)
+    reach(host).write_file(f"{HostLayout(host.directory).state}/{name}", content, mode=0o600)

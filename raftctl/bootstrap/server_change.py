@@ -1,38 +1,46 @@
-"""Carry out the plan for one mysqld, and put the server back if bootstrap fails."""
+"""Carry out the plan for a mysqld, and put the server back if bootstrap fails.
+
+Old semi-sync plugins and the replicas' login change on all servers together, while the primary is read-only."""
 
 from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
 from raftctl.bootstrap.checks.startup import printed_options, replace_file
-from raftctl.bootstrap.errant_repair import harmless_among
 from raftctl.bootstrap.formation import refuse_writes
 from raftctl.bootstrap.install.mysqld_options import overridden
+from raftctl.bootstrap.seed import without_row_changes
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in
+from raftctl.client.waiting import on_all
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import reach, services_of
-from raftctl.hosts.services import Unit, pause
+from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
 from raftctl.mysql.observe.probe import observe
-from raftctl.mysql.replication import existing_setup
+from raftctl.mysql.replication import existing_setup, replica
+from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.server_config import When
 from raftctl.mysql.write_gate import WriteGate, write_gate
+from raftctl.waiting import Deadline
 
 RESTART_SECONDS: Final = 3600.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
 SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
-_DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start
+_DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start; the pre-start check takes 20 s
 _FOR_EVER_MS: Final = 3_600_000  # with such a timeout, a DBA wants no fallback to asynchronous replication
 _STARTS_MAX: Final = 3
-_POLL_SECONDS: Final = 0.1
 _SHOWN_LENGTH_MAX: Final = 1024  # SHOW VARIABLES cuts longer values
+_HEAD_START_SECONDS: Final = 0.02
+_STEP_SECONDS: Final = 10.0  # writes are stopped meanwhile
+_ACKNOWLEDGING: Final = {"sync_relay_log": "1", "rpl_semi_sync_replica_enabled": "ON"}
 
 
 class ServerChange:
@@ -46,7 +54,7 @@ class ServerChange:
         self.host = plan.server.host
         self.before = plan.server.state
         self.is_copy = False  # a CLONE has begun to replace its data, which cannot be undone
-        self.harmless = GTIDSet()  # its errant transactions that changed no data
+        self.empty_errant = GTIDSet()  # its errant transactions that changed no data
         self._login = login
         self._progress = progress
         self._written: list[FileChange] = []
@@ -202,27 +210,18 @@ class ServerChange:
                 except MySQLError as error:
                     self._progress(f"{self.host.name}: {name} is back at its configured value: {error}")
 
-    @contextlib.contextmanager
-    def _restarted(self) -> Iterator[Connection]:
+    def _restarted(self) -> Connection:
         services, self.is_down = services_of(self.host), True
+        what = f"{self.host.name}: mysqld does not start"
         try:
             services.restart(Unit.MYSQLD, timeout=RESTART_SECONDS)
+            for _ in while_starting(partial(services.main_pid, Unit.MYSQLD, timeout=CALL_SECONDS), RESTART_SECONDS):
+                if (conn := self._answering()) is not None:
+                    self.is_down = False
+                    return conn
         except HostError as error:
-            raise HostError(
-                f"{self.host.name}: mysqld does not start", causes=[error], hint=self._where_to_look()
-            ) from None
-        began = last_seen = time.monotonic()
-        processes: set[int] = set()
-        while (conn := self._answering()) is None:
-            if pid := services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS):
-                last_seen = time.monotonic()
-                processes.add(pid)
-            deadline = min(began + RESTART_SECONDS, last_seen + _DOWN_SECONDS) if len(processes) < _STARTS_MAX else 0.0
-            what = f"{self.host.name}: mysqld does not start"
-            pause(deadline, what, hint=self._where_to_look(), seconds=_POLL_SECONDS)
-        self.is_down = False
-        with conn:
-            yield conn
+            raise HostError(what, causes=[error], hint=self._where_to_look()) from None
+        raise HostError(what, hint=self._where_to_look())
 
     def _answering(self) -> Connection | None:
         try:
@@ -248,14 +247,14 @@ class ServerChange:
             if not (is_detached or is_opened):
                 with primary.connect() as conn:
                     source = observe(conn)
-                extra = seen.holds - source.gtid_executed - source.gtid_owned - self.harmless
+                extra = seen.holds - source.gtid_executed - source.gtid_owned - self.empty_errant
                 try:  # such as a new FLUSH
-                    self.harmless |= harmless_among(self._login, extra.restrict(seen.server_uuid))
+                    self.empty_errant |= without_row_changes(self._login, extra.restrict(seen.server_uuid))
                 except MySQLError as error:
                     what = f"{self.host.name} has transactions that {primary.host.name} lacks, and may have taken over"
                     hint = f"look at {extra} in its binary log: raftctl could not"
                     raise RefusedError(what, reason="other-primary", causes=[error], hint=hint) from None
-                if extra <= self.harmless:
+                if extra <= self.empty_errant:
                     return
             what = f"{self.host.name} seems to have taken over from {primary.host.name}"
             raise RefusedError(what, reason="other-primary", hint="stop the tool that did this")
@@ -337,3 +336,91 @@ class ServerChange:
     def _restore_files(self, is_due: Callable[[FileChange], bool]) -> None:
         for file in filter(is_due, self._written):
             replace_file(reach(self.host), file.path, file.old)
+
+
+def while_starting(new_pid: Callable[[], int | None], timeout: float) -> Iterator[int | None]:
+    """For `timeout` seconds, yield mysqld's new process, None while it has none. The caller tries whether it answers.
+
+    Raises HostError as soon as it is clear that mysqld does not start."""
+    processes: set[int] = set()
+    absent = Deadline(_DOWN_SECONDS)
+    for _ in Deadline(timeout).tries():
+        yield (pid := new_pid())
+        if pid:
+            absent.restart(_DOWN_SECONDS)
+            processes.add(pid)
+        if len(processes) >= _STARTS_MAX:
+            raise HostError("it ends after each start")
+        if absent.has_passed:
+            raise HostError(f"no new process has run for {_DOWN_SECONDS:g} s")
+
+
+@contextlib.contextmanager
+def connected(servers: Iterable[ServerChange]) -> Iterator[dict[ServerChange, Connection]]:
+    """Log in to the servers. Through SSH that takes long, so do it before writes stop."""
+    with contextlib.ExitStack() as stack:
+        yield {server: stack.enter_context(server.prepared()) for server in servers}
+
+
+def switch_plugins_and_logins(
+    connections: Mapping[ServerChange, Connection],
+    primary: ServerChange,
+    replicas: Sequence[ServerChange],
+    *,
+    back: bool = False,
+    logins: Mapping[ServerChange, Source] | None = None,
+) -> None:
+    """Replace the semi-sync plugins on each server that has the other generation. Raises RaftctlError.
+
+    The primary must be read-only, and no commit may be waiting. Afterwards semi-sync has its earlier
+    values and the receivers run again, so no write is less safe than before.
+
+    The replicas in `logins` also connect anew, and acknowledge. Then the primary's semi-sync may be left off: its
+    controller switches it on before it opens the server."""
+    logins, conn = logins or {}, connections[primary]
+    due = [one for one in (primary, *replicas) if one.plan.replaces_plugins and not one.is_copy]
+    due = [one for one in due if (one.before.plugins <= existing_setup.loaded_plugins(connections[one])) != back]
+    if not due and not logins:
+        return
+    paused = [one for one in replicas if one in due or one in logins or (primary in due and not one.is_copy)]
+    for one in paused:
+        one.is_paused = True
+    with ThreadPoolExecutor(1) as background:
+        # After a replica has hung up, mysqld's thread for acknowledgements sleeps for a second. So end that thread: it
+        # notices this request when the first replica hangs up.
+        off = {existing_setup.SOURCE_SWITCH: "OFF"} if primary in due or logins else {}
+        switching = background.submit(existing_setup.set_variables, conn, off)
+        time.sleep(_HEAD_START_SECONDS)
+        on_all(lambda one: existing_setup.pause_receiver(connections[one]), paused)
+        switching.result()
+        existing_setup.pause_receiver(conn)
+        on_all(lambda one: one.replace_plugins(connections[one], back=back), due)
+
+        def resume(server: ServerChange) -> None:
+            if server in logins:
+                server.is_redirected = True
+                _log_in_anew(connections[server], logins[server], server.host.name)
+            else:
+                existing_setup.resume_replication(connections[server], server.before)
+
+        on_all(resume, [*paused, primary])
+        users = {login.user for login in logins.values()}
+        conn.wait_until("the replicas", lambda: not users or users <= {*observe(conn).receivers}, _STEP_SECONDS)
+
+
+def _log_in_anew(conn: Connection, source: Source, name: str) -> None:
+    # With an empty relay log, all that this replica has is on disk before it acknowledges (rules R2, R5).
+    replica.wait_applied(conn, replica.unapplied(conn), timeout=_STEP_SECONDS)
+    replica.point_to(conn, source, timeout=_STEP_SECONDS)
+    existing_setup.set_variables(conn, _ACKNOWLEDGING)
+    replica.start_receiver(conn, timeout=_STEP_SECONDS)
+    replica.start_applier(conn, timeout=_STEP_SECONDS)
+
+    def is_connected() -> bool:
+        channel = observe(conn).channel
+        if channel is not None and channel.receiver_error:
+            what = f"{name} cannot replicate with raftctl's account: {channel.receiver_error}"
+            raise RefusedError(what, reason="no-login", hint="see the error logs of both servers")
+        return replica.receiver_state(conn) == "ON"
+
+    conn.wait_until("the receiver to connect", is_connected, _STEP_SECONDS)

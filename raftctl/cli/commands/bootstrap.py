@@ -1,4 +1,4 @@
-"""`raftctl bootstrap`: set up a cluster on hosts with MySQL."""
+"""`raftctl bootstrap`, `doctor` and `playbooks`: set up a cluster on hosts with MySQL."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+import typer
+
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.shipped import SHARE
 from raftctl.cli.views.advised import with_selection, wrapped
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import console, emit, line, result, say_where
 from raftctl.controller.process.log_lines import printable
-from raftctl.errors import NoQuorumError, RefusedError
+from raftctl.errors import NoQuorumError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.bootstrap.checks.finding import Finding
     from raftctl.inventory.model import ClusterInventory
-
-if TYPE_CHECKING:
-    from raftctl.bootstrap.checks.finding import Finding
 
 _TEXT_WIDTH_MIN = 22
 
@@ -40,25 +40,27 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
     Example: raftctl bootstrap --dry-run
     """
-    from raftctl.bootstrap.run import TIMEOUT_SECONDS
+    from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import managed_cluster
     from raftctl.migrations.run import bootstrap as run
 
     cluster = managed_cluster(options)
+    timeout = options.timeout or TIMEOUT_SECONDS
     try:
-        if dry_run or not yes:
-            plan = run(cluster, dry_run=True)
-            if dry_run:
-                show_findings(plan.warnings)
-                show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
-                return
-            if plan.changed:
-                show_findings(plan.warnings)
-                approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
-        with _ended_like_ctrl_c(), shown() as progress:
-            report = run(cluster, progress=progress, by=requester(), timeout=options.timeout or TIMEOUT_SECONDS)
+        with begin(cluster, dry_run=dry_run) as runner:
+            if dry_run or not yes:
+                plan = run(cluster, dry_run=True, runner=runner)
+                if dry_run:
+                    show_findings(plan.warnings)
+                    show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
+                    return
+                if plan.changed:
+                    show_findings(plan.warnings)
+                    approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
+            with _ended_like_ctrl_c(), shown() as progress:
+                report = run(cluster, progress=progress, by=requester(), timeout=timeout, runner=runner)
     except PreflightError as error:
         show_findings(error.findings)
         require_any_host(cluster, error.findings)
@@ -101,9 +103,6 @@ def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> 
     if len(silent) == len(cluster.hosts):
         causes = [f"{finding.host}: {finding.what}" for finding in silent]
         raise NoQuorumError(f"cannot reach any host of {cluster.name}", causes=causes, hint=silent[0].fix)
-
-
-# `raftctl doctor`: run the checks of `bootstrap`.
 
 
 @with_options
@@ -155,3 +154,25 @@ def _show(findings: list[Finding]) -> None:
         row(finding.severity, finding.host, finding.check, finding.what)
         if finding.fix:
             row("", "", "", f"-> {with_selection(finding.fix)}")
+
+
+@with_options
+def playbooks(options: Options) -> None:
+    """Print the directory of the Ansible playbooks.
+
+    Its README.md describes them. The docs and inventory.example.yaml are beside it.
+
+    Example: raftctl playbooks
+    """
+    directory = (SHARE / "playbooks").resolve()
+    if not directory.is_dir():
+        raise UsageError(
+            "this installation has no playbooks: `raftctl bootstrap` does not copy them to the hosts",
+            hint="run this command on the machine where you ran `raftctl bootstrap`",
+        )
+    if options.output is Output.TABLE:
+        typer.echo(directory)  # never wrapped: shells read it
+    else:
+        emit(
+            {"directory": str(directory), "playbooks": sorted(p.name for p in directory.glob("*.yml"))}, options.output
+        )
