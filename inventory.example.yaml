@@ -7,7 +7,7 @@ all:
       vars:
         ansible_user: dba                      # example; ansible_port, ansible_ssh_private_key_file as usual
         raftctl:
-          engine: semi-sync                    # or group (MySQL Group Replication): docs/group-replication.md
+          engine: semi-sync                    # or group (MySQL Group Replication): docs/understand/group-replication.md
 
           # How many replicas must have a transaction before its commit is acknowledged:
           # majority (half of the data hosts) | all | async (none: a failover may lose writes) | a number
@@ -16,10 +16,10 @@ all:
           # status says so). With two data hosts the default is available: else the loss of either stops all writes
           durability_policy: strict
           # When a replica acknowledges: memory (once it has received the transaction) | disk (after an fsync of each
-          # event: much slower). The default is for new clusters; a running one keeps its value. See docs/durability.md
+          # event: much slower). The default is for new clusters; a running one keeps its value. See docs/understand/failures.md
           acknowledge_from: memory
 
-          # group:                             # only with `engine: group`; docs/group-replication.md explains the settings
+          # group:                             # only with `engine: group`; docs/understand/group-replication.md explains the settings
           #   group_name: 8a94f357-aab4-11f0-9a3c-02fc00000001   # example; default: raftctl chooses one
           #   single_primary_mode: true
           #   member_expel_timeout: 0          # seconds
@@ -27,7 +27,7 @@ all:
           #   exit_state_action: READ_ONLY     # READ_ONLY | OFFLINE_MODE | ABORT_SERVER
           #   consistency: BEFORE_ON_PRIMARY_FAILOVER   # EVENTUAL | BEFORE | AFTER | BEFORE_AND_AFTER
 
-          # vip:                               # a virtual IP that moves with the primary: docs/vip.md
+          # vip:                               # a virtual IP that moves with the primary: docs/operate/applications.md
             # address: 192.0.2.50/24           # example; or IPv6
             # interface: eth0                  # example; default: the one in that subnet
 
@@ -51,15 +51,15 @@ all:
             # admin_password_file: /root/.mysql-password   # example; mode 0600. Or set
                                                # RAFTCTL_MYSQL_PASSWORD; neither for socket authentication
 
-          # hooks:                             # example: your programs on the hosts. They run as root: see docs/hooks.md
+          # hooks:                             # example: your programs on the hosts. They run as root: see docs/operate/notifications.md
             # before_switchover: /etc/raftctl/hooks/before_switchover  # on the primary; it can refuse
             # after_demote: /etc/raftctl/hooks/after_demote            # on the old primary, once it accepts no writes
             # after_promote: /etc/raftctl/hooks/after_promote          # on the new primary, once it accepts writes
             # fence: /etc/raftctl/hooks/fence  # runs where the Raft leader is, when neither controller nor mysqld of a
                                                # lost primary answers: $RAFTCTL_FENCE_MEMBER, $RAFTCTL_FENCE_ADDRESS
-            # on_event: /etc/raftctl/hooks/on_event                    # gets each event as JSON: docs/notifications.md
+            # on_event: /etc/raftctl/hooks/on_event                    # gets each event as JSON: docs/operate/notifications.md
 
-          notify:                              # messages by chat, mail or webhook: docs/notifications.md
+          notify:                              # messages by chat, mail or webhook: docs/operate/notifications.md
             level: warning                     # the least severe events to send: info | warning | critical
             # urls: ["slack://T0/B0/TOKEN"]    # example: Apprise URLs, a list or one string. They are secrets
             # urls_file: /home/dba/orders.urls # example: more URLs, one in each line. On this machine, with mode 0600
@@ -83,7 +83,7 @@ all:
 #   raftctl_mysql_port, raftctl_mysql_socket, raftctl_mysql_service   if not the cluster's
 #   raftctl_vip_interface                      if not the cluster's vip.interface
 #   ansible_become: true                       sudo, without a password, when the user is not root
-#   ansible_ssh_common_args: -J bastion        example; docs/inventory.md lists all connection variables
+#   ansible_ssh_common_args: -J bastion        example; docs/start/install.md lists all connection variables
 #   ansible_python_interpreter: python3        if it is older than 3.11, raftctl looks for a newer one beside it
 #   raftctl_raft_port: 8007
 #   raftctl_api_port: 8008

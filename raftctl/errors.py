@@ -47,7 +47,7 @@ class EarlierFormatError(UsageError):
     """The file `name` needs a migration, see `raftctl.migrations`."""
 
     def __init__(self, name: str) -> None:
-        hint = "it migrates the whole cluster (docs/upgrade.md); for a sandbox, run `raftctl sandbox up DIR`"
+        hint = "it migrates the whole cluster (docs/operate/upgrade.md); for a sandbox, run `raftctl sandbox up DIR`"
         super().__init__(f"{name} was written by raftctl 0.1.0: run `raftctl bootstrap`", hint=hint)
 
 

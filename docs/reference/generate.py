@@ -12,7 +12,7 @@ import typer
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftctl.cli.main import app
-from raftctl.cluster.facts import Outlook, VipReport
+from raftctl.cluster.facts import FaultTolerance, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import SemiSync
 from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
@@ -37,7 +37,7 @@ _PATHS: Final = {
     "/primary": "200 only on the writable primary, else 503. For load balancers",
     "/replica": "200 only on a healthy replica that is not drained, else 503. `?lag=5s`: and at most 5 s behind",
     "/health": "200 if this controller knows a leader, else 503",
-    "/role": "the member's role, for [HAProxy](../applications.md#haproxy). `?seen=TAG&wait=1s` waits for a change",
+    "/role": "its role, for [HAProxy](../operate/applications.md#haproxy). `?seen=TAG&wait=1s` waits for a change",
     "/metrics": "[metrics](metrics.md) for Prometheus, unless `monitoring.enabled` is false",
     "/v1/member": "what this member knows",
     "/v1/status": "the cluster, as `raftctl status -o json` shows it",
@@ -119,7 +119,7 @@ def requirements() -> str:
     text = """# Requirements for MySQL servers
 
 `raftctl doctor`, `bootstrap` and `member add` check each server against these rows. In `doctor -o json`, a finding has
-the row's name in `requirement`. [What hosts need](../requirements.md) covers the operating system.
+the row's name in `requirement`. [What hosts need](../start/install.md#what-hosts-need) covers the operating system.
 
 | follows | meaning |
 |---|---|
@@ -209,7 +209,7 @@ def metrics_page() -> str:
         primary="db1",
         replicas=2,
         group=GroupView(""),
-        tolerance=Outlook(),
+        tolerance=FaultTolerance(),
         vip=VipReport("192.0.2.50/24"),
         mysqld_state="primary",
         source=SemiSync(True, True, 1, 0, 2, False, False),
@@ -225,10 +225,10 @@ def metrics_page() -> str:
     return f"""# Metrics
 
 Prometheus reads them from `https://HOST:8008/metrics` on each member, without a client certificate.
-[Monitoring](../monitoring.md) has the scrape configuration, alert rules and a dashboard.
+[Monitoring](../operate/monitoring.md) has the scrape configuration, alert rules and a dashboard.
 
 The metrics from `raftctl_health` to `raftctl_required_acknowledgements` describe the whole cluster, as this controller
-sees it: [choose one view](../monitoring.md#your-own-queries). A summary has the series `_sum` and `_count`.
+sees it: [choose one view](../operate/monitoring.md#your-own-queries). A summary has the series `_sum` and `_count`.
 The metrics `raftctl_group_...` exist only with `engine: group`.
 
 | metric | type | labels | meaning |

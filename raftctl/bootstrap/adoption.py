@@ -22,7 +22,7 @@ from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, own_endpoint
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import Engine, MemberRole, Phase
+from raftctl.cluster.state import MemberRole, Phase
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
@@ -73,7 +73,7 @@ class Adoption:
             self._servers[name].empty_errant = gtids
         self._primary = self._servers[self.first.name]
         self._replicas = [server for server in self._servers.values() if server is not self._primary]
-        has_replicas = self.in_use and self.cluster.engine is not Engine.GROUP
+        has_replicas = self.in_use and self.cluster.engine.traits.counts_acks
         self._acknowledging = [one for one in self._replicas if has_replicas and one.host.role is MemberRole.DATA]
         self._may_be_formed = False
         self._had_vip = False  # another tool had left the address on the primary
@@ -104,8 +104,8 @@ class Adoption:
             return
         with contextlib.suppress(Exception):  # for example a closed terminal
             self.progress("putting the servers back")
-        is_group = self.cluster.engine is Engine.GROUP
-        if self._may_be_formed and is_group:  # the servers may have joined a group, or use raftctl's accounts in it
+        # The servers may have joined a group, or use raftctl's accounts in it.
+        if self._may_be_formed and not self.cluster.engine.traits.uses_channel:
             lines = ["the controllers may have taken over: see `raftctl status`, and run the same command again"]
         else:
             wiped = [plan for plan in self.plans if self._may_be_formed or plan.host.name in self.new]
@@ -306,7 +306,7 @@ class Adoption:
             switch_plugins_and_logins(connections, primary, self._replicas, logins=logins)
             # A commit that is under way when the wait point changes would wait at neither.
             existing_setup.set_variables(connections[primary], SAFE)
-            if self.cluster.engine is Engine.GROUP:  # the replicas stop acknowledging when they join the group
+            if not self.cluster.engine.traits.counts_acks:  # the replicas stop acknowledging when they join the group
                 existing_setup.set_variables(connections[primary], {existing_setup.SOURCE_SWITCH: "OFF"})
             self._may_be_formed = True
             for server in self._servers.values():
@@ -327,7 +327,7 @@ class Adoption:
 
     def require_writes(self) -> None:
         """Raise RaftctlError if the controllers do not keep writes going. The runner then puts the servers back."""
-        if not self.in_use or self.cluster.engine is Engine.GROUP:
+        if not self.in_use or not self.cluster.engine.traits.counts_acks:
             return
 
         def problem(facts: MemberFacts) -> str:

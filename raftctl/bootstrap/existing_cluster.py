@@ -95,7 +95,7 @@ def check_members(cluster: ClusterInventory, existing: Mapping[str, Member]) -> 
             reason="members-differ",
             causes=differences,
             hint="change the members (see `raftctl member --help`), or give a host its address in the cluster "
-            "with raftctl_address. If all hosts have new addresses, see docs/membership.md. "
+            "with raftctl_address. If all hosts have new addresses, see docs/operate/operations.md. "
             "If the cluster never worked, delete raftctl_dir on its hosts and run `raftctl bootstrap` again",
         )
 
@@ -121,7 +121,7 @@ def check_configured(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
         hint = f"run `raftctl member add {name}` again"
     elif len(old) <= len(facts) // 2:
         hint = f"if you have uninstalled raftctl, do it on {where} too: playbooks/uninstall.yml with "
-        hint += f"`--limit {','.join(old)}`. If the other hosts were lost, see docs/majority-lost.md"
+        hint += f"`--limit {','.join(old)}`. If the other hosts were lost, see docs/operate/recovery.md"
     else:
         hint = f"run `raftctl member remove {name}`, then `raftctl member add {name}`"
     what = f"{name} has no controller, but the cluster already exists on {where}"

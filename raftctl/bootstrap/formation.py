@@ -29,7 +29,7 @@ from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
-from raftctl.planner.fault_tolerance import outlook_of_answers
+from raftctl.planner.fault_tolerance import tolerance_of_answers
 from raftctl.status.build import build_status
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.waiting import Deadline, wait_until
@@ -184,7 +184,7 @@ def _first_entry(cluster: ClusterInventory, conn: Connection, *, primary: str, b
 def read_status(api: ApiClient, members: Mapping[str, Member]) -> ClusterStatus:
     """Ask every controller. A single one may be cut off, and would then call the others unreachable."""
     answers = api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts)
-    return build_status(members=members, answers=answers, foresee=outlook_of_answers)
+    return build_status(members=members, answers=answers, foresee=tolerance_of_answers)
 
 
 def wait_until_healthy(

@@ -12,7 +12,7 @@ import raftctl
 from raftctl import errors, socket_owner, waiting
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import read_platform
-from raftctl.hosts import base, held_process, local_services, services, supervised, systemd
+from raftctl.hosts import base, held_process, services
 from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
@@ -27,9 +27,6 @@ _KILL_MODULES: Final = (
     socket_owner,
     base,
     services,
-    systemd,
-    supervised,
-    local_services,
     held_process,
     admin_port,
 )
@@ -39,7 +36,7 @@ for name, source in json.load(sys.stdin).items():
     exec(source, vars(sys.modules[name]))
 from raftctl.errors import HostError
 from raftctl.hosts.held_process import MysqldKiller
-from raftctl.hosts.local_services import local_services
+from raftctl.hosts.services import local_services
 from raftctl.mysql.connection.admin_port import mysqld_listens
 supervisor, unit, socket, state, port, seconds = sys.argv[1:]
 services = local_services(socket_path=supervisor, mysqld_unit=unit)

@@ -17,8 +17,7 @@ from raftctl.bootstrap import formation, set_up
 from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
-from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.checks.server_checks import check_upgrade
+from raftctl.bootstrap.checks.preflight import check_cluster, check_upgrade
 from raftctl.bootstrap.checks.vip_checks import check_running
 from raftctl.bootstrap.checks.write_rate import check_write_rate
 from raftctl.bootstrap.cluster_plan import find_primary, is_in_use, plan_adoption, plan_servers, writable_server
@@ -47,7 +46,7 @@ from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoin
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Engine, Member, Phase, Settings
+from raftctl.cluster.state import ClusterState, Member, Phase, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
@@ -392,7 +391,7 @@ def _describe_adoption(cluster: ClusterInventory, first: FirstPrimary, in_use: S
     yield f"cluster initialized with {first.name} as primary: {first.why}"
     if vip := cluster.settings.vip_address:
         yield f"{first.name}: holds the VIP {vip}, which moves with the primary from now on"
-    if cluster.engine is not Engine.GROUP:
+    if cluster.engine.traits.counts_acks:
         meaning = durability.describe(settings, data_names(cluster.hosts))
         yield f"{meaning} (durability_policy: {settings.durability_policy})"
         if acks:

@@ -18,7 +18,7 @@ from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
-from raftctl.controller.watchers.errant_repair import SEARCH_SECONDS, proof_mark
+from raftctl.controller.watchers.errant import SEARCH_SECONDS, proof_mark
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit

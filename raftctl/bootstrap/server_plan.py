@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftctl.bootstrap.checks.own_address import LOOPBACK, is_loopback_only
 from raftctl.bootstrap.checks.startup import Startup
 from raftctl.bootstrap.install import mysqld_options
 from raftctl.bootstrap.install.mysqld_options import is_own, same
@@ -21,6 +20,7 @@ from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.existing_setup import CURRENT_NAMES, FORMER_PLUGINS, RunState
+from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
 from raftctl.mysql.server_config import Setting, When, member_settings
 
 RESTARTS: Final = (When.RESTART_LATER, When.RESTART_REPLICA, When.RESTART)
@@ -193,9 +193,7 @@ def _wanted(
         ),
         engine_options=profile_for(engine).options,
     )
-    if engine is Engine.GROUP:
-        why = "the other members of the group know this one by its address"
-        listed += [Setting("report_host", host.address, why, When.RESTART, outlives=True)]
+    listed += profile_for(engine).address_options(host.address)
     bound = variables["bind_address"]
     if "bind_address" in ours or (is_loopback_only(bound) and host.address not in LOOPBACK):
         value = ",".join([bound, *server.addresses]) if is_loopback_only(bound) else bound

@@ -12,9 +12,9 @@ from typing import Final
 
 from raftctl.client.api import split_address
 from raftctl.client.selection import Selection
-from raftctl.cluster.state import Engine, Member, Settings
+from raftctl.cluster.state import DEFAULT_ENGINE, Member, Settings
 from raftctl.errors import UsageError
-from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY
+from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY
 from raftctl.inventory import model
 from raftctl.inventory.load import find_inventory, load_inventory
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, SSHAccess
@@ -23,7 +23,7 @@ from raftctl.member_files import config as controller
 UNIT: Final = Path(UNIT_DIRECTORY, CONTROLLER_UNIT)
 _NEEDS_OPERATOR: Final = "this needs the inventory and the operator's certificate, and there are none on this host"
 _WHERE: Final = (
-    "run it on the machine where you ran `raftctl bootstrap`, or give an inventory with -i (docs/security.md)"
+    "run it on the machine where you ran `raftctl bootstrap`, or give an inventory with -i (docs/operate/security.md)"
 )
 
 
@@ -88,7 +88,7 @@ def _own_cluster(path: Path) -> OwnCluster:
         path=path,
         api=config.api,
         hosts=tuple(_host(member, config) for member in config.peers.values()),
-        engine=Engine.SEMI_SYNC,  # placeholder, like `settings`: read-only commands take both from the Raft log
+        engine=DEFAULT_ENGINE,  # placeholder, like `settings`: read-only commands take both from the Raft log
         settings=Settings(),
         log_batch_size=config.raft.log_batch_size,
         monitoring=config.monitoring,

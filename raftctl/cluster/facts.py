@@ -265,7 +265,7 @@ class MemberReport(msgspec.Struct, frozen=True):
         return self.mysql.needs_rebuild if self.mysql else ""
 
 
-class Outlook(msgspec.Struct, frozen=True):
+class FaultTolerance(msgspec.Struct, frozen=True):
     """What the planner expects of the next faults (`planner/fault_tolerance.py`).
 
     `single_points`: the members whose loss would stop writes that the configuration should survive, with the cause.
@@ -300,7 +300,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     watchdog_secrets: str = ""  # fingerprint of the watchdog's secrets; "" if unknown or if there is no watchdog
     certificate: CertificateFacts | None = None  # None if the controller's trusted authorities do not accept it
     held_back: tuple[str, ...] = ()  # leader only: the reasons why its next steps must wait
-    outlook: Outlook | None = None  # leader only
+    outlook: FaultTolerance | None = None  # leader only
     executed_earlier: GTIDSet | None = None
     primary_long_ago: GTIDSet = GTIDSet()
     kept: tuple[Kept, ...] = ()

@@ -3,7 +3,8 @@
 The *sync set* is the primary and the replicas whose acknowledgements count. `required_acks` says how many of these
 replicas must acknowledge each commit. A *locked-out* member cannot replicate: its account is locked.
 An *epoch* is the period of one primary. The *required GTIDs* are transactions that every later primary must have: at
-least those that the current primary had when it was promoted. ARCHITECTURE.md explains the rules R1, R2 and so on."""
+least those that the current primary had when it was promoted.
+docs/understand/safety.md explains the rules R1, R2 and so on."""
 
 from __future__ import annotations
 

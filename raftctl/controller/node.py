@@ -21,7 +21,7 @@ from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest
-from raftctl.cluster.state import ClusterState, Engine, Member, Phase
+from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
 from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
@@ -45,7 +45,7 @@ from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
-from raftctl.hosts.local_services import local_services
+from raftctl.hosts.services import local_services
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.planner.engines import rules_for
@@ -299,7 +299,7 @@ class Node:
         """Return the state that decides whether mysqld may start. Raises TimeoutError.
 
         In a MySQL group, mysqld may always start, so no majority needs to confirm the state."""
-        if self.log.state.engine is Engine.GROUP:
+        if not rules_for(self.log.state.engine).checks_start:
             return self.log.state
         return await self._current_state(timeout)
 
@@ -442,7 +442,7 @@ class Node:
             password_in_use=self.reconciler is None or self.reconciler.password_in_use,
             held_back=tuple(refusal.text for refusal in self.leader.refusals),
             primary_held=seen.holds if seen else GTIDSet(),
-            outlook=self.leader.outlook(),
+            outlook=self.leader.fault_tolerance(),
             executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
             primary_long_ago=self.leader.book.executed_long_ago(state.primary),
             kept=self.reconciler.keeper.kept if self.reconciler else (),

@@ -15,7 +15,7 @@ from raftctl.hosts.base import Host, python_command
 from raftctl.inventory.model import MYSQL_SERVICE, MYSQL_SOCKET, InventoryHost
 
 SURVEY_SECONDS: Final = 20.0
-UNIT_HINT: Final = 'run mysqld as the main process of a systemd unit: docs/layouts.md has one under "A unit for mysqld"'
+UNIT_HINT: Final = 'run mysqld as the main process of a systemd unit: see "A unit for mysqld" in docs/start/install.md'
 
 # Any user can call a process mysqld, but only root can put it into a system unit whose name or command mentions MySQL.
 # Beside each socket, mysqld keeps a lock file with its pid. The greeting tells its own socket from the X plugin's.

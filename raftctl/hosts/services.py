@@ -310,15 +310,3 @@ class UnitRestarter:
         if pid != self._newcomer:
             self._newcomer, self._since = pid, self._clock()
         return self._clock() - self._since >= self._patience
-
-
-def remaining(deadline: float) -> float:
-    """Return the seconds until `deadline`. Never 0, because 0 makes a socket non-blocking."""
-    return max(0.001, deadline - time.monotonic())
-
-
-def pause(deadline: float, complaint: str, *, hint: str = "", seconds: float = 0.01) -> None:
-    """Sleep between two checks of a condition. Raises HostError if `deadline` has passed."""
-    if time.monotonic() >= deadline:
-        raise HostError(complaint, hint=hint)
-    time.sleep(seconds)

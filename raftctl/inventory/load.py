@@ -16,7 +16,7 @@ import msgspec
 from raftctl.cluster.durability import default_policy
 from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
-from raftctl.cluster.state import Engine, MemberRole, Settings
+from raftctl.cluster.state import DEFAULT_ENGINE, Engine, MemberRole, Settings
 from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, default_heartbeat, times_of, with_times
 from raftctl.cluster.vip import INTERFACE_NAME, parse_address
 from raftctl.errors import UsageError
@@ -234,7 +234,7 @@ def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...])
         section[key] = value
 
 
-def as_written(settings: Settings, engine: Engine = Engine.SEMI_SYNC) -> dict[str, str | bool | int | None]:
+def as_written(settings: Settings, engine: Engine = DEFAULT_ENGINE) -> dict[str, str | bool | int | None]:
     """Return the changeable settings, with names and values as in the inventory. None: not set."""
     values = {name: getattr(settings, field) for name, field in _changeable(engine).items()}
     values |= {name: None for name, value in values.items() if value == ""}
@@ -294,7 +294,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     raft, failover = top.section("raft"), top.section("failover")
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
     hosts = tuple(_host(host, name, tree, path, defaults) for host in tree.hosts_of(name))
-    engine = top.choice("engine", Engine.SEMI_SYNC)
+    engine = top.choice("engine", DEFAULT_ENGINE)
     group = group_settings(top, engine)
     election_timeout = raft.duration("election_timeout", 1.0, low=ELECTION_TIMEOUT_MIN)
     durability = top.text(
@@ -305,7 +305,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     )
     acknowledge_from = _acknowledge_from(top, engine)
     # Where it has no effect, a new cluster gets the value that needs no later cluster version.
-    has_acks = engine is Engine.SEMI_SYNC and durability != "async"
+    has_acks = engine.traits.counts_acks and durability != "async"
     cluster = ClusterInventory(
         name=name,
         path=path,
@@ -340,9 +340,9 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
 def _acknowledge_from(top: Fields, engine: Engine) -> str:
     named = top.word("acknowledge_from", "", ("memory", "disk"))
     if engine is Engine.GROUP and named == "disk":
-        hint = "remove it, or use `engine: semi-sync`: see docs/durability.md"
+        hint = "remove it, or use `engine: semi-sync`: see docs/understand/failures.md"
         top.fault("acknowledge_from", "cannot be disk: a MySQL group always acknowledges from memory", hint=hint)
-    return "" if engine is Engine.GROUP else named
+    return named if engine.traits.counts_acks else ""
 
 
 def _host(name: str, cluster: str, tree: GroupTree, path: Path, mysql: _MySQLDefaults) -> InventoryHost:
@@ -431,7 +431,7 @@ def _vip_settings(top: Fields) -> dict[str, Any]:
         try:
             address = str(parse_address(written))
         except ValueError as error:
-            section.fault("address", f"{error}, not {written!r}", hint="docs/vip.md says how to choose one")
+            section.fault("address", f"{error}, not {written!r}", hint="see docs/operate/applications.md")
     interface = _interface_name(section, "interface")
     section.done()
     if interface and not address:

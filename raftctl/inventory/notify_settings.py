@@ -18,7 +18,7 @@ from raftctl.secret import Secret
 
 URLS_MAX: Final = 20
 FILE_BYTES_MAX: Final = 1 << 16
-HINT: Final = "docs/notifications.md shows the URLs of the usual services"
+HINT: Final = "docs/operate/notifications.md shows the URLs of the usual services"
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9]{0,31}://"
 
 

@@ -14,7 +14,7 @@ import msgspec
 import yaml
 
 from raftctl.cluster.codec import first_look
-from raftctl.cluster.state import Engine, Member
+from raftctl.cluster.state import DEFAULT_ENGINE, Engine, Member
 from raftctl.errors import EarlierFormatError, UsageError
 from raftctl.formats import require_readable
 from raftctl.inventory.yaml_file import parse_yaml, read_bytes
@@ -69,7 +69,7 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
 
     cluster: str
     cluster_id: str
-    engine: Engine = Engine.SEMI_SYNC
+    engine: Engine = DEFAULT_ENGINE
     node: str
     directory: str
     secrets_file: str = ""

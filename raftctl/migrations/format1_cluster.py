@@ -34,8 +34,7 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RefusedError, UsageError
 from raftctl.hosts.reach import reach, services_of
-from raftctl.hosts.services import Unit
-from raftctl.hosts.systemd import UNIT_DIRECTORY
+from raftctl.hosts.services import UNIT_DIRECTORY, Unit
 from raftctl.inventory.model import AdminLogin, ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.migrations import format1_files as files
@@ -184,7 +183,7 @@ class Migration:
             what = f"{host.name} is a host of a sandbox"
             raise _refusal(what, "sandbox", f"run `raftctl sandbox up {shlex.quote(str(self._cluster.path.parent))}`")
         if host.name in self._platforms and (problem := system.unsuitable(host, self._platforms[host.name])):
-            raise _refusal(f"{host.name}: {problem}", "preflight", "docs/requirements.md lists what hosts need")
+            raise _refusal(f"{host.name}: {problem}", "preflight", "docs/start/install.md lists what hosts need")
         if host.has_mysql:
             try:
                 with self._log_in(host) as conn:

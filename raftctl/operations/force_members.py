@@ -221,7 +221,7 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     secrets, rules = _secrets(cluster), rules_for(cluster.engine)
     if refusals := judge_again(rules, cluster.members(), _ask_all(cluster, secrets), plan):
         raise _came_back([refusal.text for refusal in refusals], refusals[0].reason)
-    if cluster.engine is Engine.GROUP:
+    if not cluster.engine.traits.uses_channel:
         return  # the survivors' mysqlds are killed next
     left = GTIDSet()
     # The old primary may have been back for a moment, and a replica acknowledges writes even without its controller.
@@ -287,7 +287,7 @@ def _change_logs(donor: InventoryHost, others: Sequence[InventoryHost], command:
         _start_controller(host)
         stopped.remove(host.name)
 
-    hint = f"run the same command again. If {donor.name} is permanently lost, see docs/majority-lost.md "
+    hint = f"run the same command again. If {donor.name} is permanently lost, see docs/operate/recovery.md "
     hint += "(A host fails while the command runs)"
     try:
         # The donor goes first, so that one full log remains after any failure.

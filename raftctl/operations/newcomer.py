@@ -14,8 +14,7 @@ import msgspec
 from raftctl.bootstrap import undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
-from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.checks.server_checks import check_server, server_of
+from raftctl.bootstrap.checks.preflight import check_cluster, check_server, server_of
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files

@@ -8,7 +8,7 @@ from typing import Final
 
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import Engine, MemberRole
+from raftctl.cluster.state import DEFAULT_ENGINE, Engine, MemberRole
 from raftctl.errors import RefusedError, UsageError
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.planner.refusal import Reason
@@ -138,7 +138,7 @@ def warning(status: ClusterStatus, plan: Plan) -> str | None:
     for name in plan.names:
         left, needed = _copies(status, name)
         if left < needed and name not in plan.down:
-            waits = "" if status.engine == Engine.GROUP else "wait some seconds, and then "
+            waits = "wait some seconds, and then " if _counts_acks(status) else ""
             copies = f"have {left} copies instead of {needed}"
             if left == 1:
                 copies = "are only on the primary: if that is lost meanwhile, no failover follows"
@@ -190,5 +190,9 @@ def _members(status: ClusterStatus) -> list[MemberRow]:
 def _copies(status: ClusterStatus, name: str) -> tuple[int, int]:
     """Return how many data members are left without `name`, and how many a write needs, the primary included."""
     data = [row.name for row in _members(status) if row.role == MemberRole.DATA]
-    needed = len(data) // 2 + 1 if status.engine == Engine.GROUP else (status.durability.required_acks or 0) + 1
+    needed = (status.durability.required_acks or 0) + 1 if _counts_acks(status) else len(data) // 2 + 1
     return len(data) - (name in data), needed
+
+
+def _counts_acks(status: ClusterStatus) -> bool:
+    return Engine(status.engine or DEFAULT_ENGINE).traits.counts_acks

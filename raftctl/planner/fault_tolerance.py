@@ -7,12 +7,10 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MemberReport, MySQLState, Outlook
-from raftctl.cluster.group import members_needed
+from raftctl.cluster.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Engine, MemberRole
+from raftctl.cluster.state import ClusterState
 from raftctl.planner.engines import rules_for
 from raftctl.planner.explanation import acknowledges, is_applying, why_not_ready
 from raftctl.planner.rehearsal import failures_in
@@ -24,29 +22,31 @@ _NEVER: Final = float("inf")
 SETS_MAX: Final = 64  # each set takes some milliseconds, in the event loop of the leader
 
 
-def predict_tolerance(state: ClusterState, view: ClusterView) -> Outlook:
+def predict_tolerance(state: ClusterState, view: ClusterView) -> FaultTolerance:
     """Return how many members may fail, whose loss would stop writes, and which transactions are at risk."""
     report = view.up(state, state.primary)
     primary = report.observation if report else None
     if primary is None:
-        return Outlook()
+        return FaultTolerance()
     at_risk = _at_risk(state, view, primary)
     if not primary.writable or (report and report.stall and report.stall.seconds >= STALLED_SECONDS):
-        return Outlook(transactions_at_risk=at_risk)
+        return FaultTolerance(transactions_at_risk=at_risk)
     rules = rules_for(state.engine)
     # Without automatic failover, no fault of the primary is tolerated. That is the operator's choice, and no defect.
     # But `raftctl failover` must be able to succeed.
     automatic = replace(state, paused=None, settings=replace(state.settings, failover_automatic=True))
     losses = {name: rules.explain_losses(automatic, view, (name,)) for name in sorted(state.members)}
     fatal = {name: loss.cause for name, loss in losses.items() if not loss.serving}
-    return Outlook(
+    return FaultTolerance(
         failures_tolerated=0 if fatal else _tolerated(state, view, at_least=int(state.is_failover_automatic)),
         single_points={name: cause for name, cause in fatal.items() if _should_survive(state, view, name)},
         transactions_at_risk=at_risk,
     )
 
 
-def tolerance_of_answers(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+def tolerance_of_answers(
+    state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]
+) -> FaultTolerance:
     """Predict from the members' own answers. A member that is not in `facts` counts as lost."""
     members = {}
     for name, answer in facts.items():
@@ -119,16 +119,7 @@ def _kinds(state: ClusterState, view: ClusterView) -> list[list[str]]:
 def _should_survive(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the configuration promises that writes survive the loss of `name`, if all other members are well."""
     voters = len(state.members) - len(set(state.joining) - set(view.voters))
-    data = state.lasting_data_members
-    is_data = state.members[name].role is MemberRole.DATA
-    if state.engine is Engine.GROUP:
-        if is_data and state.settings.durability_policy == "strict" and len(data) <= members_needed(state):
-            return False
-        return not is_data or len(data) > 2 or (len(data) == 2 and voters > 2 and not state.xcom_addresses)
-    if voters <= 2:
-        return False
-    rest = [m for m in data if m != name]
-    return not is_data or wanted_acks(state, rest) < len(rest)
+    return rules_for(state.engine).should_survive(state, name, voters=voters)
 
 
 # --- transactions at risk -----------------------------------------------------------------------------

@@ -288,7 +288,7 @@ def _cluster_exists(survey: _Survey) -> Iterable[ForceRefusal]:
         text = (
             f"the Raft log has not reached {', '.join(waiting)} yet. Start the other hosts that you named in the last "
             "`force-members` command: one of them has the log. If that host is permanently lost, see "
-            "the paragraph 'A host fails while the command runs' in docs/majority-lost.md"
+            "the paragraph 'A host fails while the command runs' in docs/operate/recovery.md"
         )
     yield ForceRefusal(ForceReason.NOT_INITIALIZED, text)
 

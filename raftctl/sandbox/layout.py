@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import yaml
 
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import DEFAULT_ENGINE, Engine
 from raftctl.errors import UsageError
 from raftctl.formats import from_stored, to_stored
 from raftctl.inventory.yaml_file import parse_yaml
@@ -54,7 +54,7 @@ class Shape(msgspec.Struct, frozen=True):
 
     def with_engine(self) -> Shape:
         """Name the engine, even the default: `--engine semi-sync` changes nothing."""
-        return msgspec.structs.replace(self, settings={"engine": Engine.SEMI_SYNC.value} | self.settings)
+        return msgspec.structs.replace(self, settings={"engine": DEFAULT_ENGINE.value} | self.settings)
 
 
 class SandboxMember(msgspec.Struct, frozen=True):
@@ -125,7 +125,7 @@ class Layout(msgspec.Struct, frozen=True):
 
     @property
     def engine(self) -> Engine:
-        return Engine(self.settings.get("engine", Engine.SEMI_SYNC))
+        return Engine(self.settings.get("engine", DEFAULT_ENGINE))
 
     @property
     def names(self) -> list[str]:

@@ -19,7 +19,7 @@ from raftctl.mysql.server_config import Setting, member_settings, render
 from raftctl.sandbox.confine import FILES, Confined, confine
 from raftctl.sandbox.distribution import MySQLDistribution, initialize_with_mysqld
 
-_GREETING_S = 5.0
+_GREETING_SECONDS = 5.0
 _HEADER = "# `raftctl sandbox up` writes this file and overwrites changes.\n"
 
 
@@ -144,7 +144,7 @@ def write_private(path: Path, text: str) -> None:
 def greets(socket_path: Path) -> bool:
     """Whether mysqld accepts a connection on its unix socket and sends a first packet."""
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(_GREETING_S)
+        connection.settimeout(_GREETING_SECONDS)
         try:
             connection.connect(str(socket_path))
             return len(connection.recv(64)) > 4  # more than a packet's header

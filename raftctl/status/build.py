@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
+from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLState
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.maintenance import NO_END, utc
 from raftctl.cluster.observation import MySQLObservation, ReceiverState, outsiders
@@ -36,10 +36,10 @@ from raftctl.status.model import (
     VipRow,
 )
 
-Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], Outlook]
+Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], FaultTolerance]
 
 
-def _ask_planner(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+def _ask_planner(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> FaultTolerance:
     from raftctl.planner import fault_tolerance  # slow to import, and a healthy cluster does not need it
 
     return fault_tolerance.tolerance_of_answers(state, facts, voters)
@@ -288,7 +288,7 @@ def _durability(state: ClusterState | None) -> Durability:
         policy=state.settings.durability_policy,
         required_acks=state.required_acks,
         sync_set=state.sync_set,
-        acknowledge_from=state.settings.acknowledge_from if state.engine is Engine.SEMI_SYNC else None,
+        acknowledge_from=state.settings.acknowledge_from if state.engine.traits.counts_acks else None,
     )
 
 
@@ -299,13 +299,13 @@ def _pause(state: ClusterState | None) -> PauseInfo | None:
     return PauseInfo(pause.reason, pause.by, pause.at_ms, until=utc(pause.until_ms) if pause.until_ms else None)
 
 
-def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outlook:
+def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> FaultTolerance:
     """Return what the planner expects of the next faults.
 
     The leader's answer has that already, but it may be a moment old. So it counts only if all is well."""
     state, leader = evidence.state, evidence.facts.get(evidence.leader or "")
     if state is None or evidence.newest is None or state.primary not in evidence.facts:
-        return Outlook()
+        return FaultTolerance()
     told = leader.outlook if leader is not None and leader.state.version == state.version else None
     if is_calm and told is not None and told.failures_tolerated and told.transactions_at_risk == 0:
         return told
@@ -314,14 +314,14 @@ def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> Outloo
     usable = {n: f for n, f in evidence.peers.items() if n in heard}
     found = foresee(state, usable, evidence.newest.raft.voters)
     if not evidence.quorum.ok:
-        return Outlook(transactions_at_risk=found.transactions_at_risk)
+        return FaultTolerance(transactions_at_risk=found.transactions_at_risk)
     if any(name in heard and name not in usable for name in state.members):
         # The leader hears a member that gave no answer here. Promise nothing for it, but do not call it lost.
         return msgspec.structs.replace(found, single_points=told.single_points if told else {})
     return found
 
 
-def _at_risk(evidence: Evidence, tolerance: Outlook) -> AtRisk:
+def _at_risk(evidence: Evidence, tolerance: FaultTolerance) -> AtRisk:
     primary = evidence.observation(evidence.state.primary) if evidence.state else None
     if primary is None:
         return AtRisk()

@@ -16,7 +16,7 @@ from raftctl.cluster.facts import (
 )
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import utc
-from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.rehearsal import describe_path
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
@@ -329,7 +329,7 @@ def _fix_for_path(state: ClusterState, follower: MemberReport, source: MemberRep
 
 def _outsider_issues(state: ClusterState | None, found: tuple[Outsider, ...]) -> tuple[Issue, ...]:
     """Only an outsider that acknowledges is a problem. On a replica too: that may become the primary."""
-    if state is None or state.engine is Engine.GROUP or state.is_async:
+    if state is None or not state.engine.traits.counts_acks or state.is_async:
         return ()
     cost = "commits on this member wait for one more acknowledgement, and a failover may take longer"
     return tuple(

@@ -9,7 +9,7 @@ import msgspec
 
 from raftctl.client.wording import UNREACHABLE, count, member_address, member_state, quorum_text
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Engine, MemberRole, Phase
+from raftctl.cluster.state import MemberRole, Phase
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow, Outsider
 
 _PHASES: Final[dict[str | None, str]] = {
@@ -132,7 +132,7 @@ def _failover(status: ClusterStatus) -> Figure:
     if not status.quorum.ok:
         return Figure("Failover", "unknown") if status.phase is None else Figure("Failover", "no quorum", "", Tone.BAD)
     durability, note = status.durability, f"{status.group_mode} group"
-    if status.engine != Engine.GROUP:
+    if status.group_mode is None:
         acks = durability.required_acks
         note = f"{count(acks, 'ack')} from {durability.acknowledge_from}" if acks else "asynchronous"
     return Figure("Failover", value, note, Tone.PLAIN if value == "automatic" else Tone.WARNING)

@@ -88,4 +88,4 @@ def _store_files(sandbox: Path, target: Path) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit("name one commit or tag: make add-release COMMIT=v1.2.0")
-    print(f"recorded {record(sys.argv[1])}: commit it, and add the release to docs/compatibility.md")
+    print(f"recorded {record(sys.argv[1])}: commit it, and add the release to docs/operate/upgrade.md")

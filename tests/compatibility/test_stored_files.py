@@ -35,6 +35,7 @@ from raftctl.mysql.binlog.saved import saved_in
 from raftctl.raftnode.wal_records import read_log
 from raftctl.sandbox import layout
 from tests.compatibility.recorded import VERSIONS, lines, unpack_files
+from tests.support.format1_members import migrate_members
 
 MEMBERS = ("db1", "db2", "db3", "w1")
 FORMAT_1 = {"floor": "required_gtids", "roster": "member_changes", "gate_seconds": "pre_start_seconds"}
@@ -81,7 +82,7 @@ def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     written = {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
     found = Stored(request.param, directory, written)
     if found.is_format_1:
-        format1_files.migrate_members([directory / member for member in MEMBERS])
+        migrate_members([directory / member for member in MEMBERS])
         format1_files.migrate_credentials(found.credentials)
     return found
 

@@ -21,7 +21,7 @@ from tests.support.releases import RELEASES
 today = functools.cache(describe.surface)
 each_release = pytest.mark.parametrize("version", VERSIONS)
 
-# 1.0.0 put another value into the same field, so no later release can satisfy both. docs/compatibility.md says so.
+# 1.0.0 put another value into the same field, so no later release can satisfy both. docs/operate/upgrade.md says so.
 REPLACED = {"0.1.0": {"reason below-floor", "answer explain.refusals[].reason = below-floor"}}
 # 0.1.0 had one body for all changes of members. test_old_names.py sends what it accepted.
 _TRANSLATED = re.compile(
@@ -104,4 +104,4 @@ def test_json_objects_of_the_commands_keep_their_keys(version: str) -> None:
 
 @each_release
 def test_the_documentation_lists_the_release(version: str) -> None:
-    assert f"\n| {version} |" in (RELEASES.parents[2] / "docs" / "compatibility.md").read_text()
+    assert f"\n| {version} |" in (RELEASES.parents[2] / "docs/operate/upgrade.md").read_text()

@@ -18,7 +18,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "move-a-cluster.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/start/move-a-cluster.md"
 MEMBERS = ("db1", "db2", "db3")
 KEPT = "SELECT @@server_id, @@binlog_expire_logs_seconds, @@replica_parallel_workers"
 INSTALL = """INSTALL PLUGIN rpl_semi_sync_master SONAME 'semisync_master.so';

@@ -24,7 +24,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]
 
 PROJECT = Path(__file__).resolve().parents[2]
-PAGE = PROJECT / "docs" / "quick-start-hosts.md"
+PAGE = PROJECT / "docs/start/quick-start.md"
 MEMBERS = ("db1", "db2", "db3")
 VERSION = "dpkg-query --show --showformat '${Version}' mysql-server"
 PAGE_SECONDS = 600.0  # as the page promises

@@ -8,7 +8,8 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.watchers import errant_repair, scheduled_events
+from raftctl.controller.watchers import scheduled_events
+from raftctl.controller.watchers.errant import PROOF
 from raftctl.mysql.accounts import unlogged_and_writable
 from raftctl.mysql.binlog.search import end_of_log
 from raftctl.sandbox.base import Target
@@ -37,7 +38,9 @@ def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> It
             f"CREATE EVENT jobs.never {TICK.format('DISABLE', 'never')}",
         )
         # A test purges the binary log. Then only these lists tell which events were enabled.
-        lists = [made.sandbox.directory / name / "state" / scheduled_events.FILE for name in made.sandbox.layout.names]
+        lists = [
+            made.sandbox.directory / name / "state" / scheduled_events.FILE.name for name in made.sandbox.layout.names
+        ]
         wait_until(lambda: all(file.exists() and '"never"' in file.read_text() for file in lists), what="the lists")
         yield made
 
@@ -100,7 +103,7 @@ def let_run(stage: Stage, *jobs: str) -> None:
 
 
 def purge_when_proven(stage: Stage, member: str) -> GTIDSet:
-    wrote, proof = own(stage, member), stage.sandbox.directory / member / "state" / errant_repair.FILE
+    wrote, proof = own(stage, member), stage.sandbox.directory / member / "state" / PROOF.name
     wait_until(lambda: proof.exists() and f'"gtids":"{wrote}"' in proof.read_text(), what="the proof")
     with root(stage.sandbox, member) as conn:
         conn.execute("PURGE BINARY LOGS TO %s", (end_of_log(conn).file,))
@@ -153,7 +156,7 @@ def test_a_switchover_keeps_what_the_dba_disabled(stage: Stage) -> None:
     let_run(stage, "early", "late")
     old = stage.healthy_primary()
     target = replicas(stage, old)[-1]
-    known = stage.sandbox.directory / target / "state" / scheduled_events.FILE
+    known = stage.sandbox.directory / target / "state" / scheduled_events.FILE.name
     wait_until(lambda: '"late"' in known.read_text(), what="a list from after the purge", timeout=SECONDS)
     warnings = kinds(stage).count(Event.EVENTS_NOT_ENABLED)
     yearly, bystander = (

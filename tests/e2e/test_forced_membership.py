@@ -306,7 +306,7 @@ def test_the_survivor_fails_while_the_logs_change(stage: Stage, monkeypatch: pyt
             wait_until(lambda: facts(stage, survivor), what=f"the controller of {survivor}", timeout=60)
             done = stage.raftctl("force-members", survivor, "--fence", "--confirm", "sandbox", timeout=180)
             assert done.returncode == 0, (done, stage.story())
-        else:  # as docs/majority-lost.md says
+        else:  # as docs/operate/recovery.md says
             done = stage.raftctl("force-members", *others, "--confirm", "sandbox", timeout=180)
             assert (done.returncode, "not-needed" in done.stderr) == (1, True), done
             assert writer.wait_for(20, 60), stage.story()

@@ -1,6 +1,6 @@
 """A cluster with the engine `group`: MySQL's group elects the primary, raftctl founds it again after an outage.
 
-Most faults are the commands of docs/group-replication.md, so the tests also show that these work."""
+Most faults are the commands of docs/understand/group-replication.md, so the tests also show that these work."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ def kept_directory(stage, member):
 
 
 def rows_in(stage, kept, *options):
-    """Start a server on the copy, with the options that docs/failures.md names."""
+    """Start a server on the copy, with the options that docs/operate/recovery.md names."""
     socket = stage.sandbox.directory / "kept.sock"
     own = (f"--datadir={kept.path}", f"--socket={socket}", "--skip-networking", "--mysqlx=OFF", "--skip-replica-start")
     quiet = ("--persisted-globals-load=OFF", "--event-scheduler=OFF")

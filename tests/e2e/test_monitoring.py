@@ -9,8 +9,8 @@ import urllib.request
 
 import pytest
 
-from raftctl.cli.views.history import timed
 from raftctl.sandbox.cluster import Target
+from raftctl.status.history import timed
 from tests.support.prometheus import generated, promtool, start_prometheus
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until

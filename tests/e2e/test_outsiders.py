@@ -1,4 +1,4 @@
-"""Replicas and CDC readers that are not members: docs/outsiders.md."""
+"""Replicas and CDC readers that are not members: docs/operate/replication.md."""
 
 from __future__ import annotations
 

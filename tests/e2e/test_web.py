@@ -54,10 +54,10 @@ def test_the_page_follows_an_incident(distribution):
         browser.wait_for_element('[data-change="failover"][data-outcome="complete"] [data-phase="open"]')
         browser.wait_for_element(f'[data-lost="{new}"][data-serving="false"]')
         wait_for_agreement(browser, stage, "2-failed-over")
-        browser.click(f'[data-member="{old}"] [data-copy^="raftctl logs"]')
+        browser.click(f'[data-member="{old}"] [data-copy^="raftctl member remove"]')
         browser.wait_for_element(".toast code")
         program, *arguments = shlex.split(browser.evaluate("navigator.clipboard.readText()"))
-        done = run_program(*arguments, timeout=60, cwd=Path("/"))
+        done = run_program(*arguments, "--dry-run", timeout=60, cwd=Path("/"))
         assert (program, done.returncode) == ("raftctl", 0), done
 
         stage.sandbox.start(old, Target.HOST)

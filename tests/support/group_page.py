@@ -1,4 +1,4 @@
-"""The faults of docs/group-replication.md, caused with the commands of that page."""
+"""The faults of docs/understand/group-replication.md, caused with the commands of that page."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.support.program import run_program
 from tests.support.stage import Stage
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "group-replication.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/understand/group-replication.md"
 
 
 @contextlib.contextmanager

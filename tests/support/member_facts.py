@@ -15,12 +15,12 @@ from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
-from raftctl.planner.fault_tolerance import outlook_of_answers
+from raftctl.planner.fault_tolerance import tolerance_of_answers
 from raftctl.status.build import build_status
 from tests.support.planner_builders import a_channel, a_replica, a_semi_sync, a_source
 
 replace = msgspec.structs.replace
-status_of = partial(build_status, foresee=outlook_of_answers)
+status_of = partial(build_status, foresee=tolerance_of_answers)
 
 UUIDS = {
     name: f"{number}" * 8 + "-0000-0000-0000-000000000000"

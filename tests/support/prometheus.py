@@ -73,7 +73,7 @@ def generated(*arguments: str | Path) -> str:
 
 
 def write_files(inventory: Path, directory: Path) -> Path:
-    """Write the rules and the configuration as docs/monitoring.md does. Return the configuration."""
+    """Write the rules and the configuration as docs/operate/monitoring.md does. Return the configuration."""
     rules, configuration = directory / "raftctl-alerts.yml", directory / "prometheus.yml"
     rules.write_text(generated("alerts"))
     configuration.write_text(generated("prometheus", "-i", inventory, "--rules", rules))

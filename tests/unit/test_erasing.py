@@ -22,8 +22,6 @@ NO_DATA = {
     ("mysql/group/plugin.py", "CHANGE"),  # the account of the recovery channel
     ("mysql/replication/existing_setup.py", "DELETE"),  # the row of a plugin that raftctl has just installed
     ("mysql/binlog/reader.py", "os.ftruncate"),  # for `erasing.cut`
-    ("mysql/binlog/saved.py", "draft.unlink"),
-    ("mysql/persisted.py", "draft.unlink"),
     ("mysql/binlog/unacknowledged.py", "(datadir / 'auto.cnf').unlink"),
 }
 

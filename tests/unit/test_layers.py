@@ -184,6 +184,6 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
         ("hosts/hook_process.py", "os.killpg", "process.pid"),  # a hook that hangs
         ("controller/kept_files.py", "process.kill"),  # a copy that would fill the disk
         ("hosts/local.py", "os.killpg", "process.pid"),  # a command that hangs
-        ("hosts/local_services.py", "self._services.kill", "self._unit"),  # controller and watchdog restart each other
+        ("hosts/services.py", "self._services.kill", "self._unit"),  # controller and watchdog restart each other
         ("operations/force_members.py", "services.kill", "Unit.CONTROLLER"),
     }

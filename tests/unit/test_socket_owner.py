@@ -13,7 +13,7 @@ import pytest
 from raftctl.errors import HostError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local import LocalHost
-from raftctl.hosts.supervised import SupervisorServices
+from raftctl.hosts.services import SupervisorServices
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.secret import Secret

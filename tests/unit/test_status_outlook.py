@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 
 from raftctl.cli.views.nagios import Level, Topic, judge
-from raftctl.cluster.facts import MemberFacts, MySQLState, Outlook
-from raftctl.cluster.fitness import Fitness
+from raftctl.cluster.facts import FaultTolerance, Fitness, MemberFacts, MySQLState
 from raftctl.cluster.group_view import GroupMember, GroupState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Engine, Pause, Settings
@@ -144,11 +143,11 @@ def test_an_acknowledgement_of_a_member_that_cannot_take_over_protects_nothing(r
 def test_the_planner_is_not_loaded_if_the_leader_says_that_all_is_well():
     asked = []
     answers = healthy()
-    answers["db2"] = replace(answers["db2"], outlook=Outlook(1, {}, 0))
+    answers["db2"] = replace(answers["db2"], outlook=FaultTolerance(1, {}, 0))
 
     def tolerated(found: Mapping[str, Answer]) -> int:
         return build_status(
-            members={}, answers=found, foresee=lambda *_: asked.append(1) or Outlook()
+            members={}, answers=found, foresee=lambda *_: asked.append(1) or FaultTolerance()
         ).failures_tolerated
 
     assert (tolerated(answers), asked) == (1, [])

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import signal
 
-from raftctl.hosts.local_services import START_SECONDS, START_SECONDS_MAX, UnitRestarter
-from raftctl.hosts.services import Unit
+from raftctl.hosts.services import START_SECONDS, START_SECONDS_MAX, Unit, UnitRestarter
 
 
 class Services:

@@ -10,8 +10,8 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failure, passed,
 from raftctl.bootstrap.checks.hook_programs import check_hooks
 from raftctl.bootstrap.checks.host_facts import ClockOffset, FreeSpace, HostFacts, as_found
 from raftctl.bootstrap.checks.service import check_service
-from raftctl.bootstrap.existing_group import find_group
 from raftctl.bootstrap.install import system
+from raftctl.bootstrap.primary import find_group
 from raftctl.cluster.state import ClusterState, Engine, MemberRole
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -24,6 +24,7 @@ from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
 from raftctl.mysql.requirements.replication import own_filters
 from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
 from raftctl.mysql.requirements.table import CAN_WAIT, violations
+from raftctl.planner.engines import rules_for
 from raftctl.status.issues import CERTIFICATE_WARNING_DAYS
 
 CLOCKS_APART_SECONDS: Final = 1.0
@@ -63,7 +64,7 @@ def check_cluster(
         findings += _host(host, facts[host.name], secrets, repairs=repairs)
     findings += _servers(cluster, facts, repairs=repairs, members=members)
     findings += check_hosts({host.name: facts[host.name] for host in cluster.hosts})
-    if cluster.engine is Engine.SEMI_SYNC:
+    if rules_for(cluster.engine).needs_lease:
         findings += [one for host in cluster.hosts if host.has_mysql for one in check_failsafe(facts[host.name])]
     findings += [warning(cluster.name, "inventory", text, "see `raftctl inventory`") for text in cluster.warnings]
     if even := even_number(len(cluster.hosts)):
@@ -105,7 +106,7 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
         yield failure(host.name, "host", found.error, found.hint)
         return
     if found.platform is not None and (problem := system.unsuitable(host, found.platform)):
-        yield failure(host.name, "platform", problem, "docs/requirements.md lists what hosts need")
+        yield failure(host.name, "platform", problem, "docs/start/install.md lists what hosts need")
     elif found.platform is not None:
         version = ".".join(map(str, found.platform.python))
         yield passed(host.name, "platform", f"systemd, Python {version}, {found.platform.machine}")
@@ -178,7 +179,7 @@ def _explain_login(host: InventoryHost, found: HostFacts) -> tuple[str, str]:
     if found.mysql_bound and found.platform is not None:
         option = f"bind_address = {found.mysql_bound} in {found.platform.option_file}"
         fix += "" if fix.endswith("?") else "."
-        fix += f" With {option}, mysqld cannot start if the host lacks that address: see docs/membership.md"
+        fix += f" With {option}, mysqld cannot start if the host lacks that address: see docs/operate/operations.md"
     return found.mysql_error, fix
 
 
@@ -371,7 +372,7 @@ def check_upgrade(cluster: ClusterInventory, facts: Mapping[str, HostFacts], sta
     """Name the replicas that become unfit by an upgrade from a release that ignored filters.
 
     Fail if writes would then wait."""
-    if state.engine is not Engine.SEMI_SYNC:
+    if state.engine.traits.vets_members:
         return []
     servers = [
         server_of(cluster.host(name), mysql, state.engine, is_set_up=True)
@@ -384,7 +385,7 @@ def check_upgrade(cluster: ClusterInventory, facts: Mapping[str, HostFacts], sta
         return []
     stops = state.settings.durability_policy == "strict" and len(replicas) - len(unfit) < state.required_acks
     what = f"after the upgrade, these replicas neither acknowledge nor are promoted: {', '.join(unfit)}"
-    fix = "remove these settings first, and rebuild each replica that lacks rows: see docs/by-hand.md"
+    fix = "remove these settings first, and rebuild each replica that lacks rows: see docs/operate/replication.md"
     if stops:
         return [failure(cluster.name, "upgrade", f"{what}. So all writes would stop", fix)]
     return [warning(cluster.name, "upgrade", what, fix)]

@@ -21,7 +21,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 CHECK: Final = "vip"
 _FIXES: Final = {
     INTERFACE: "choose an address in a subnet that all data hosts share, or name the interface with vip.interface or "
-    "raftctl_vip_interface. docs/vip.md says where a VIP cannot work",
+    "raftctl_vip_interface. docs/operate/applications.md says where a VIP cannot work",
     PRIVILEGES: "give this container both capabilities, or use HAProxy",
     LISTENING: "set bind_address = * in its option file, and restart mysqld. If bind_address is in zz-raftctl.cnf, "
     "write vip.address into the inventory and run `raftctl bootstrap`",
@@ -117,7 +117,7 @@ def _host(host: InventoryHost, address: str, found: Survey, known: Situation) ->
         yield failure(name, CHECK, what, fix)
     if found.keepalived_has_it:
         what = f"keepalived runs, and may add or remove {address}"
-        yield failure(name, CHECK, what, "stop and disable it. docs/vip.md says how the primary keeps the address")
+        yield failure(name, CHECK, what, "stop and disable it, but keep the address: see docs/operate/applications.md")
     elif found.keepalived_runs:
         yield warning(name, CHECK, "keepalived runs", f"make sure that it does not manage {address}")
     for kind, what in found.obstacles.items():

@@ -18,7 +18,7 @@ from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, error_tex
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import Engine, MemberRole, Settings
+from raftctl.cluster.state import MemberRole, Settings
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach
@@ -120,7 +120,7 @@ def check_write_rate(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
     """Measure on each data member whose mysqld answers; other members never acknowledge. Never raises."""
     data = [host.name for host in cluster.hosts if host.role is MemberRole.DATA]
     servers = {name: mysql.variables for name in data if (mysql := facts[name].mysql) is not None}
-    if cluster.engine is not Engine.SEMI_SYNC or not servers:
+    if not cluster.engine.traits.counts_acks or not servers:
         return []
     # The source compresses, and any member may be the source.
     is_compressed = all(variables.get("binlog_transaction_compression") == "ON" for variables in servers.values())
@@ -177,7 +177,7 @@ def judge(
 def _advice(cluster: str, host: str, disk: Disk, *, has_cluster: bool) -> Finding:
     what = f"with `acknowledge_from: disk`, {host} can receive {_rate(disk)}, with any number of clients"
     how = "run `raftctl config set acknowledge_from=memory`" if has_cluster else "set `acknowledge_from: memory`"
-    fix = f"if you need more, {how} (docs/durability.md has its RPO)"
+    fix = f"if you need more, {how} (docs/understand/failures.md has its RPO)"
     if not disk.is_compressed:
         fix += (
             ". Or set binlog_transaction_compression = ON on all members, which saves most fsyncs; "

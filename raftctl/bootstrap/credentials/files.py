@@ -10,12 +10,9 @@ It replaces only certificates that have expired or will expire soon."""
 
 from __future__ import annotations
 
-import contextlib
 import datetime as dt
-import fcntl
-import os
 import secrets as random
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,7 +25,7 @@ from raftctl.bootstrap.credentials.cluster_ca import (
     issue_operator,
     valid_from,
 )
-from raftctl.errors import RaftctlError, RefusedError, UsageError
+from raftctl.errors import UsageError
 from raftctl.hosts.local import LocalHost
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.secret import Secret
@@ -40,47 +37,6 @@ _HERE = LocalHost("this machine")
 class Credentials(NamedTuple):
     authority: KeyPair
     secrets: Secrets
-
-
-@contextlib.contextmanager
-def exclusive(directory: Path) -> Iterator[None]:
-    """Lock the cluster's credentials directory. Raises RaftctlError if it is already locked."""
-    _HERE.make_dir(str(directory), mode=0o700)
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise RaftctlError(
-                f"another raftctl command uses {directory} (process: {_holder(descriptor)})",
-                hint="wait until it has finished, or stop that process and run its command again later",
-            ) from None
-        yield
-    finally:
-        os.close(descriptor)
-
-
-def _holder(descriptor: int) -> str:
-    """Return the pid of the process that has locked the file, "unknown" if the system does not show it."""
-    file = os.fstat(descriptor)
-    place = f"{os.major(file.st_dev):02x}:{os.minor(file.st_dev):02x}:{file.st_ino}"
-    locks = [line.split() for line in (_HERE.read_file("/proc/locks") or b"").decode().splitlines()]
-    return next((pid for _, _, _, _, pid, locked, *_ in locks if locked == place), "unknown")
-
-
-@contextlib.contextmanager
-def settled(directory: Path) -> Iterator[None]:
-    """Lock the directory with the cluster's credentials.
-
-    Raises RefusedError if `raftctl rotate passwords` is unfinished: a new member's passwords would soon be invalid."""
-    with exclusive(directory):
-        if (directory / NEXT_SECRETS).exists():
-            raise RefusedError(
-                "a rotation of the passwords was interrupted",
-                reason="rotation-unfinished",
-                hint="run `raftctl rotate passwords` to finish it",
-            )
-        yield
 
 
 def is_replacing_passwords(directory: Path) -> bool:

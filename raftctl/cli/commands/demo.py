@@ -13,10 +13,9 @@ from typing import NamedTuple
 
 import typer
 
-from raftctl.cli.commands import logs
-from raftctl.cli.commands.history import newest
+from raftctl.cli.commands import history, logs
 from raftctl.cli.options import Options
-from raftctl.cli.views import history, render
+from raftctl.cli.views import render
 from raftctl.cli.views import status as status_view
 from raftctl.cli.views.progress import shown
 from raftctl.client.api import split_address
@@ -31,6 +30,7 @@ from raftctl.sandbox.one_address import accepts, find_haproxy, has_namespaces, r
 from raftctl.sandbox.up import bring_up
 from raftctl.sandbox.writer import RETRY_SECONDS, Writer
 from raftctl.secret import Secret
+from raftctl.status.history import timed
 from raftctl.status.model import ClusterStatus
 from raftctl.waiting import Deadline
 
@@ -164,7 +164,7 @@ def print_evidence(cluster: Cluster, writer: Writer) -> None:
     screen = render.console(sys.stderr)
     screen.print(status_view.draw([cluster.status()], screen.width))
     try:
-        screen.print(history.draw(history.timed(newest(cluster)), screen.width))
+        screen.print(history.draw(timed(history.newest(cluster)), screen.width))
     except RaftctlError as error:
         screen.print(str(error))
     screen.print(f"the writer: {len(writer.acknowledged)} rows acknowledged, {len(writer.errors)} errors")
@@ -226,7 +226,7 @@ def _print_status(status: ClusterStatus) -> None:
 
 def _print_history(cluster: Cluster) -> None:
     """Show the last failover as `raftctl history` does."""
-    entries = history.timed(newest(cluster))
+    entries = timed(history.newest(cluster))
     epoch = max(entry.epoch for entry in entries)
     screen = render.console()
     screen.print(history.draw([entry for entry in entries if entry.epoch == epoch], screen.width))

@@ -13,7 +13,6 @@ from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, table
-from raftctl.cluster.events import Event
 from raftctl.errors import NoQuorumError, of_member
 
 if TYPE_CHECKING:
@@ -68,14 +67,6 @@ def history(
         screen.print(draw(entries, screen.width))
     else:
         render.emit(entries, options.output)
-
-
-def why_given_up(cluster: Cluster, index: int) -> str:
-    """Return why a switchover or a member's removal was cancelled, "" if none was.
-
-    Searches only the history after Raft log entry `index`."""
-    given_up = (Event.ABORT_SWITCHOVER, Event.CANCEL_REMOVAL)
-    return next((entry.why for entry in newest(cluster) if entry.index > index and entry.kind in given_up), "")
 
 
 def newest(cluster: Cluster, timeout: float | None = None) -> list[HistoryEntry]:

@@ -62,7 +62,7 @@ def send_test(options: Options, hosts: Hosts = False) -> None:
         raise UsageError(f"{cluster.name} has no receiver", hint=f"{_WHERE}. {HINT}")
     _show(results, options.output)
     if failed := sum(result.error is not None for result in results):
-        hint = "check the URLs, and that the senders can reach their receivers: docs/notifications.md"
+        hint = "check the URLs, and that the senders can reach their receivers: docs/operate/notifications.md"
         if all(result.error in (None, _NOT_THERE) for result in results):
             hint = "`raftctl bootstrap` copies the settings to the hosts"
         raise RaftctlError(f"{failed} of {len(results)} test messages were not delivered", hint=hint)

@@ -14,11 +14,11 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Metric, ge
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, SummaryMetricFamily
 from prometheus_client.registry import Collector
 
-from raftctl.cluster.facts import CertificateFacts, MySQLState, Outlook, VipReport
+from raftctl.cluster.facts import CertificateFacts, FaultTolerance, MySQLState, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import MySQLObservation, SemiSync
 from raftctl.cluster.state import HistoryEntry
-from raftctl.controller.certificates import DAY_SECONDS
+from raftctl.controller.credentials import DAY_SECONDS
 from raftctl.controller.node import Node
 from raftctl.status.history import Failover, failovers_in
 from raftctl.status.model import ClusterStatus, Health
@@ -85,7 +85,7 @@ class Sample:
     semi_sync: bool = False
     lag_seconds: float | None = None
     group: GroupView | None = None
-    tolerance: Outlook | None = None  # on the leader
+    tolerance: FaultTolerance | None = None  # on the leader
     vip: VipReport | None = None
     mysqld_state: str | None = None  # None on a witness
     source: SemiSync | None = None  # of a mysqld that answers
@@ -142,7 +142,7 @@ def read(node: Node, of_cluster: ClusterStatus | None, failovers: Failovers) -> 
         semi_sync=seen is not None and (seen.semi_sync.source_enabled or seen.semi_sync.replica_enabled),
         lag_seconds=0.0 if writable else seen.apply_lag_seconds if seen else None,
         group=seen.group if seen else None,
-        tolerance=node.leader.outlook(),
+        tolerance=node.leader.fault_tolerance(),
         vip=node.report().vip,
         mysqld_state=mysql.state.value if mysql else None,
         source=seen.semi_sync if seen else None,

@@ -16,7 +16,7 @@ import msgspec
 
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, PauseFailover, ResumeFailover
-from raftctl.cluster.facts import MemberFacts, Outlook
+from raftctl.cluster.facts import FaultTolerance, MemberFacts
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
@@ -38,7 +38,7 @@ from raftctl.controller.api.http_server import web
 from raftctl.controller.api.role import RoleWatch, is_healthy_replica
 from raftctl.controller.coordination import known_members
 from raftctl.controller.coordination.known_members import MemberList
-from raftctl.controller.coordination.leader import OUTLOOK_SECONDS
+from raftctl.controller.coordination.leader import TOLERANCE_SECONDS
 from raftctl.controller.coordination.messages import (
     NO_QUORUM,
     NOT_LEADER,
@@ -55,9 +55,10 @@ from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.migrations.old_names import todays_body, with_old_fields
 from raftctl.planner.engines import rules_for
-from raftctl.planner.fault_tolerance import outlook_of_answers
+from raftctl.planner.fault_tolerance import tolerance_of_answers
 from raftctl.planner.reports import news
-from raftctl.status.build import Answer, build_status
+from raftctl.status.build import build_status
+from raftctl.status.evidence import Answer
 from raftctl.status.model import ClusterStatus
 from raftctl.tls import Subject, peer_subject
 
@@ -88,7 +89,7 @@ class Api:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._roles = RoleWatch(node)
-        self._foreseen: tuple[object, float, Outlook] | None = None
+        self._foreseen: tuple[object, float, FaultTolerance] | None = None
         self._exporter = metrics.Exporter(node, self._status)
 
     def application(self) -> web.Application:
@@ -187,12 +188,14 @@ class Api:
         answers: dict[str, Answer] = {**dict(zip(peers, found, strict=True)), node.name: node.facts()}
         return build_status(members=members, answers=answers, foresee=self._foresee, cluster=node.config.cluster)
 
-    def _foresee(self, state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> Outlook:
+    def _foresee(
+        self, state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]
+    ) -> FaultTolerance:
         """Return the outlook. Use the last one again for a moment, unless a member has news."""
         basis = state, voters, {name: news(one.report, state.settings.deaf_seconds) for name, one in facts.items()}
         if self._foreseen is None or self._foreseen[0] != basis or time.monotonic() >= self._foreseen[1]:
-            found = outlook_of_answers(state, facts, voters)
-            self._foreseen = basis, time.monotonic() + OUTLOOK_SECONDS, found
+            found = tolerance_of_answers(state, facts, voters)
+            self._foreseen = basis, time.monotonic() + TOLERANCE_SECONDS, found
         return self._foreseen[2]
 
     async def history(self, _: web.Request) -> web.Response:

@@ -11,7 +11,7 @@ import msgspec
 from raftctl.cluster import maintenance
 from raftctl.cluster.apply import Outcome, apply, apply_entry
 from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.state import ClusterState, Engine, Phase, Timers
+from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Phase, Timers
 from raftctl.cluster.timers import timers_of
 from raftctl.cluster.versions import read_snapshot, wrap
 from raftctl.consensus.types import Entry
@@ -26,7 +26,7 @@ class ClusterLog:
     `version_since`: when `state.version` last changed. `failover_since`: when the last failover began.
     A restart resets both times, which only makes waits longer."""
 
-    def __init__(self, engine: Engine = Engine.SEMI_SYNC, *, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, engine: Engine = DEFAULT_ENGINE, *, clock: Callable[[], float] = time.monotonic) -> None:
         # Start with the configured engine. Otherwise a Group Replication primary, which has no lease, would be fenced.
         self.state = ClusterState(engine=engine)
         self.applied_index = 0

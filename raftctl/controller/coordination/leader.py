@@ -13,9 +13,9 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport, Outlook
+from raftctl.cluster.facts import FaultTolerance, MemberReport
 from raftctl.cluster.request_bodies import PlannedRequest
-from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
+from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.cluster.timers import version_for, with_times
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -33,9 +33,8 @@ from raftctl.controller.coordination.messages import (
 )
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.engines import rules_for
-from raftctl.planner.fault_tolerance import outlook
-from raftctl.planner.leadership_transfer import next_leaders
-from raftctl.planner.lease import may_be_granted
+from raftctl.planner.fault_tolerance import predict_tolerance
+from raftctl.planner.lease import may_be_granted, next_leaders
 from raftctl.planner.local.pacing import ReadmissionBackoff
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
@@ -49,8 +48,8 @@ logger = logging.getLogger(__name__)
 
 ROUND_SECONDS_MAX: Final = 0.1  # longest pause between decisions; news and log entries end the pause at once
 CALM_SECONDS_MAX: Final = 0.5  # the longest pause in a healthy cluster
-OUTLOOK_SECONDS: Final = 0.25  # anybody may ask for metrics, so an answer is used again for this long
-OUTLOOK_RETRY_SECONDS: Final = 10.0  # after an error, so that it does not fill the log
+TOLERANCE_SECONDS: Final = 0.25  # anybody may ask for metrics, so an answer is used again for this long
+TOLERANCE_RETRY_SECONDS: Final = 10.0  # after an error, so that it does not fill the log
 READ_SECONDS: Final = 2.0
 RESHAPE_SECONDS: Final = 5.0
 RECORD_BYTES_MAX: Final = 4000
@@ -87,7 +86,7 @@ class Leader:
         self._current = False
         self._wake = log.watch()
         self.refusals: tuple[Refusal, ...] = ()
-        self._outlook: tuple[ClusterState, float, Outlook | None] | None = None
+        self._tolerance: tuple[ClusterState, float, FaultTolerance | None] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
         self._readmissions = ReadmissionBackoff()
         log.listen(self._state_changed)
@@ -179,19 +178,19 @@ class Leader:
         )
         return msgspec.structs.replace(view, lease_timeout=self._log.timers.lease_timeout)
 
-    def outlook(self) -> Outlook | None:
+    def fault_tolerance(self) -> FaultTolerance | None:
         """Return what the planner expects of the next faults, None if this node does not lead or cannot tell."""
         if not self.is_current:
             return None
         state = self._log.state
-        if self._outlook is None or self._outlook[0] is not state or self._clock() >= self._outlook[1]:
+        if self._tolerance is None or self._tolerance[0] is not state or self._clock() >= self._tolerance[1]:
             try:
-                found = outlook(state, self.view())
+                found = predict_tolerance(state, self.view())
             except Exception:  # the rest of /v1/member and /metrics must still be served
                 logger.exception("cannot work out how many failures the cluster can take")
                 found = None
-            self._outlook = state, self._clock() + (OUTLOOK_SECONDS if found else OUTLOOK_RETRY_SECONDS), found
-        return self._outlook[2]
+            self._tolerance = state, self._clock() + (TOLERANCE_SECONDS if found else TOLERANCE_RETRY_SECONDS), found
+        return self._tolerance[2]
 
     async def run(self) -> None:
         while True:
@@ -241,7 +240,7 @@ class Leader:
         outcome = await self._log.propose(command)
         if not outcome.applied:
             logger.info("the cluster rejected the proposal (%s)", outcome.rejection)
-        elif isinstance(command, Lockout) and state.engine is Engine.SEMI_SYNC and command.member not in state.rebuilds:
+        elif isinstance(command, Lockout) and state.engine.traits.counts_acks and command.member not in state.rebuilds:
             self._readmissions.locked_out(command.member, state.epoch, now)
         self._wake.set()
 

@@ -14,7 +14,7 @@ from typing import Final
 from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
-from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
+from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -26,7 +26,7 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
-from raftctl.mysql import accounts, blockers, debian_account, fencing, kept_settings
+from raftctl.mysql import accounts, blockers, fencing, kept_settings
 from raftctl.mysql.binlog.row_changes import commit_empty
 from raftctl.mysql.binlog.saved import Saved, save_transactions, saved_in
 from raftctl.mysql.connection import variables
@@ -265,11 +265,11 @@ class ActionExecutor:
 
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
         try:
-            debian_account.restore_password(conn)
+            clone.restore_debian_password(conn)
         except MySQLError as error:  # replication must not wait for this
             if not conn.is_open:
                 raise
-            logger.warning("cannot restore the password of %s: %s", debian_account.USER, error)
+            logger.warning("cannot restore the password of %s: %s", clone.DEBIAN_USER, error)
         users = accounts.remote_users(dict(action.members))
         passwords = {user: self._context.password(user, uid) for user, uid in users.items()}
         made = _accounts_made(variables.read(conn, "server_uuid"), passwords)
@@ -386,8 +386,8 @@ class ActionExecutor:
             new_uuid.unlink(missing_ok=True)
             # Keep the rebuild mark after NotVerified: mysqld is killed, and the mark keeps its applier off. Also keep
             # it in a MySQL group: after an outage, the other members must not wait for data that will be replaced.
-            in_group = self._profile.engine is Engine.GROUP
-            if was_complete and not in_group and not isinstance(error, NotVerified):
+            others_wait = self._profile.engine.traits.needs_all_reports
+            if was_complete and not others_wait and not isinstance(error, NotVerified):
                 with contextlib.suppress(MySQLError):  # if in doubt, the data count as incomplete
                     if clone.was_refused(conn):
                         clone_mark.remove(directory)
@@ -403,7 +403,7 @@ class ActionExecutor:
         Exception: if the right CA file for `source` is not known yet, return True, so that the caller changes nothing.
         Thread-safe. Does no I/O."""
         me, authority = self._context.members().get(self._context.me), self._authorities.name_for(source)
-        if me is not None and me.role is MemberRole.DATA and self._profile.engine is Engine.GROUP:
+        if me is not None and me.role is MemberRole.DATA and not self._profile.engine.traits.uses_channel:
             authority = _GROUP
         return me is None or authority is None or self._login.is_known(self._own_password(me).reveal(), authority)
 

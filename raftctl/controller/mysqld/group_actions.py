@@ -43,8 +43,8 @@ from raftctl.planner.group.record import (
 )
 from raftctl.planner.group.settings import (
     AUTHORITIES,
-    awaited_certificates,
     group_addresses,
+    missing_certificates,
     online_settings,
     single_primary_mode,
 )
@@ -98,11 +98,13 @@ class GroupActions:
             case do.UnlockAccounts(members):
                 return tuple(plugin.unlock_accounts(conn, members, timeout=conn.timeout))
             case do.EndTransactions():
-                ended = plugin.end_transactions(conn, older_than_s=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
+                ended = plugin.end_transactions(conn, older_than_seconds=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
                 return tuple(ended)
             case do.BecomePrimary():
                 own = variables.read(conn, "server_uuid")
-                plugin.set_primary(conn, own, running_transactions_s=RUNNING_TRANSACTIONS_S, timeout=PRIMARY_SECONDS)
+                plugin.set_primary(
+                    conn, own, running_transactions_seconds=RUNNING_TRANSACTIONS_S, timeout=PRIMARY_SECONDS
+                )
             case do.ChangeGroupMode(single_primary):
                 plugin.change_mode(conn, single_primary=single_primary, timeout=MODE_SECONDS)
             case do.ChangeGroupSettings(settings):
@@ -149,7 +151,7 @@ class GroupActions:
         if read_certificate(self._context.endpoint, known, timeout=CERTIFICATE_SECONDS) != known:
             # Fail early: the settings depend on the certificate, and MySQL would try to join with them for a minute.
             raise MySQLError("the other members do not know the new certificate of this mysqld yet")
-        if unknown := awaited_certificates(state):
+        if unknown := missing_certificates(state):
             raise MySQLError(f"the certificate of mysqld on {', '.join(unknown)} is not known yet")
         addresses = group_addresses(state)
         own = addresses.pop(me)

@@ -24,7 +24,7 @@ from raftctl.mysql.group.plugin import avoid_privilege_lock, read_view
 from raftctl.mysql.observe.files import ServerFiles, server_files
 from raftctl.mysql.observe.probe import PurgedCache
 from raftctl.mysql.observe.readers import identify
-from raftctl.mysql.observe.running_facts import with_by_hand
+from raftctl.mysql.observe.running_facts import with_replication_options
 from raftctl.mysql.replication.clone import CloneProgress, clone_progress
 from raftctl.planner.local.memory import ProbeResult
 
@@ -123,7 +123,7 @@ class Observer:
         seen = self._purged.observe(conn)
         self._readers = identify(conn, seen.readers, known=self._readers)
         seen = msgspec.structs.replace(seen, group=group, readers=self._readers)
-        return seen if self.with_group() else with_by_hand(conn, seen)
+        return seen if self.with_group() else with_replication_options(conn, seen)
 
     def _open(self) -> Connection:
         timeout = GROUP_PROBE_SECONDS if self.with_group() else PROBE_SECONDS

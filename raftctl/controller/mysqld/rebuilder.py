@@ -27,7 +27,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.watchers.kept_data import KeptDataWatch
@@ -381,7 +381,7 @@ class Rebuilder:
 
     def _group_needs_report(self, state: ClusterState) -> bool:
         """Whether the MySQL group is down, and needs this member's GTIDs to start again."""
-        is_lost = state.engine is Engine.GROUP and state.phase is Phase.FAILOVER
+        is_lost = state.engine.traits.needs_all_reports and state.phase is Phase.FAILOVER
         return is_lost and self.context.me in needed_reporters(state)
 
     async def end_mysqld(self) -> None:

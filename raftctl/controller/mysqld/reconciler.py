@@ -209,7 +209,7 @@ class MysqldReconciler:
         """Whether replication, if there is any, uses the current password."""
         channel = self.observation.channel if self.observation is not None else None
         source = self._log.state.source_of(self._context.me)
-        if channel is None and self._log.state.engine is not Engine.GROUP:
+        if channel is None and self._log.state.engine.traits.uses_channel:
             return source == self._context.me
         return self._executor.login_in_use(source)
 
@@ -393,7 +393,8 @@ class MysqldReconciler:
                 answer = await loop.run_in_executor(self._acting, self._executor.carry_out, action, state.epoch)
         except (MySQLError, HostError, OSError) as error:
             before = memory.failure
-            memory.failed(action, str(error), lock_wait=isinstance(error, LockWaitTimeout))
+            code = error.code if isinstance(error, MySQLError) else 0
+            memory.failed(action, str(error), lock_wait=isinstance(error, LockWaitTimeout), code=code)
             if memory.failure != before:  # log a failure only once: the action is retried five times a second
                 logger.warning("%s", memory.failure)
             return False

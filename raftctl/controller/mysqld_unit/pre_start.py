@@ -37,11 +37,10 @@ from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
 from raftctl.migrations.old_names import GATE_OPEN
-from raftctl.mysql import persisted
+from raftctl.mysql import data_directory
 from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable, open_binlog
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.mysql.replication import clone_leftovers
 from raftctl.planner.plans import Start, Wait
 from raftctl.waiting import Deadline
 
@@ -116,14 +115,14 @@ class PreStartCheck:
 
     def _remove_persisted(self, files: ServerFiles) -> None:
         try:
-            if names := persisted.remove_unsafe(files):
+            if names := data_directory.remove_unsafe_settings(files):
                 self._print(f"must start read-only and without replication: removed the persisted {', '.join(names)}")
         except (OSError, ValueError) as error:  # `_starts_read_only` then tells the controller
             self._print(f"may have persisted settings that are unsafe: {error}")
 
     def _remove_clone_leftovers(self, files: ServerFiles) -> None:
         try:
-            if paths := clone_leftovers.remove_stale(files):
+            if paths := data_directory.remove_clone_leftovers(files):
                 self._print(f"cannot start with the files of an earlier CLONE: removed {', '.join(paths)}")
         except OSError as error:
             self._print(f"may have files of an earlier CLONE: {error}")
@@ -243,7 +242,9 @@ def _starts_read_only(files: ServerFiles) -> bool:
     """Whether mysqld will start read-only. False if SET PERSIST may have changed that setting."""
     try:
         content = untrusted_files.read(
-            Path(files.datadir, persisted.FILE), owner=files.owner, limit=persisted.BYTES_MAX
+            Path(files.datadir, data_directory.PERSISTED_FILE),
+            owner=files.owner,
+            limit=data_directory.PERSISTED_BYTES_MAX,
         )
     except OSError as error:
         return isinstance(error, FileNotFoundError)

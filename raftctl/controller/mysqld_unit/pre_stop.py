@@ -25,8 +25,7 @@ from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.held_process import MysqldKiller
-from raftctl.hosts.local_services import local_services
-from raftctl.hosts.services import Unit
+from raftctl.hosts.services import Unit, local_services
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
@@ -129,7 +128,7 @@ class _PlannedStop:
 
         MySQL 9.7.4 can hang for minutes if replication starts during the shutdown.
         Also True if there is nothing to wait for: mysqld is down, or uses Group Replication."""
-        if self._config.engine is Engine.GROUP:
+        if not self._config.engine.traits.uses_channel:
             return True
         try:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:

@@ -15,7 +15,7 @@ from typing import Final
 
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import STALLED_SECONDS, MemberFacts, MySQLState, Outlook
+from raftctl.cluster.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.node import Node
@@ -180,7 +180,7 @@ class Notifier:
         for name, answer in zip(peers, found, strict=True):
             answers[name] = f"{node.name} gets no answer from it" if isinstance(answer, str) else answer
         tolerances = (one.outlook for one in answers.values() if isinstance(one, MemberFacts) and one.outlook)
-        tolerance = next(tolerances, Outlook())  # the leader has worked it out already
+        tolerance = next(tolerances, FaultTolerance())  # the leader has worked it out already
         status = build_status(
             members=members, answers=answers, foresee=lambda *_: tolerance, cluster=node.config.cluster
         )

@@ -2,7 +2,8 @@
 
 It never goes back, and unlike CLOCK_MONOTONIC it also runs while the host is suspended
 (https://www.kernel.org/doc/html/latest/core-api/timekeeping.html). So after a suspend, a primary sees whether its
-lease has expired. If a hypervisor pauses the virtual machine, no clock shows the pause; see ARCHITECTURE.md."""
+lease has expired. If a hypervisor pauses the virtual machine, no clock shows the pause;
+see docs/understand/safety.md."""
 
 from __future__ import annotations
 

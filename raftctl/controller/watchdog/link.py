@@ -27,8 +27,7 @@ from raftctl.controller.watchdog.protocol import (
     take_fencings,
 )
 from raftctl.errors import HostError
-from raftctl.hosts.local_services import UnitRestarter
-from raftctl.hosts.services import ServiceManager, Unit
+from raftctl.hosts.services import ServiceManager, Unit, UnitRestarter
 
 logger = logging.getLogger(__name__)
 

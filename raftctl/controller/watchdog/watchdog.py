@@ -44,8 +44,7 @@ from raftctl.controller.watchdog.protocol import (
 )
 from raftctl.durable_file import write_durably
 from raftctl.errors import HostError
-from raftctl.hosts.local_services import UnitRestarter, local_services
-from raftctl.hosts.services import ServiceManager, Unit
+from raftctl.hosts.services import ServiceManager, Unit, UnitRestarter, local_services
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.secret import Secret, derive_password, fingerprint
 

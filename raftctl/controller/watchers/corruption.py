@@ -15,7 +15,7 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import DAMAGE, Damage
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection import variables
-from raftctl.mysql.observe.error_log import innodb_corruption
+from raftctl.mysql.observe.running_facts import innodb_corruption
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)

@@ -14,10 +14,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import PathFailure
-from raftctl.cluster.fitness import Fitness, Shared, Violated
+from raftctl.cluster.facts import Fitness, PathFailure, Shared, Violated
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
@@ -164,9 +163,9 @@ class FitnessWatch(Watcher):
 
     def _judge(self, state: ClusterState) -> None:
         me, before = self._context.me, self.fitness
-        is_semi_sync = state.engine is Engine.SEMI_SYNC
+        must_vet = not state.engine.traits.vets_members
         is_primary = me == (state.primary or state.previous_primary)
-        may_be_unfit = is_semi_sync and me in state.data_members and not is_primary
+        may_be_unfit = must_vet and me in state.data_members and not is_primary
         violations = (*self._filter_violations(state), *self._violations)
         grave = [one for one in violations if one.name in {*UNFIT, "own-filters"}]
         disabling = grave if may_be_unfit else []
@@ -177,7 +176,7 @@ class FitnessWatch(Watcher):
             unprotected=_unprotected(unlogged) if is_primary else "",
             violations=tuple(one for one in violations if one not in disabling),
             shared=self._share(),
-            unfit_as_data="; ".join(one.text for one in grave) if is_semi_sync and me not in state.data_members else "",
+            unfit_as_data="; ".join(one.text for one in grave) if must_vet and me not in state.data_members else "",
         )
         if self.fitness.unfit and not before.unfit:
             self._context.history.add(Event.UNFIT, self.fitness.unfit)

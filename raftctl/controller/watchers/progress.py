@@ -14,8 +14,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import STALLED_SECONDS, PathFailure
-from raftctl.cluster.fitness import Violated
+from raftctl.cluster.facts import STALLED_SECONDS, PathFailure, Violated
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import Engine
@@ -31,7 +30,7 @@ from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.local.memory import Circumstances, ProbeResult
-from raftctl.planner.local.progress import Sessions, StallJudge, WriteTest
+from raftctl.planner.local.stalls import Sessions, StallJudge, WriteTest
 
 LOOK_SECONDS: Final = 1.0
 IDLE_LOOK_SECONDS: Final = 2.0

@@ -187,7 +187,7 @@ class RehearsalWatch(Watcher):
 
 def local_users(engine: Engine, me: str) -> tuple[str, ...]:
     """Return the remote accounts on this mysqld that no other member tries. In a group, mysqld connects to itself."""
-    return FENCER_USER, READER_USER, *((replication_user(me),) if engine is Engine.GROUP else ())
+    return FENCER_USER, READER_USER, *((replication_user(me),) if not engine.traits.uses_channel else ())
 
 
 def _as_controller(state: ClusterState, endpoint: Endpoint) -> Connection:

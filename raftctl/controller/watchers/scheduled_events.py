@@ -22,7 +22,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
-from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
@@ -70,7 +70,7 @@ class ScheduledEventsWatch(Watcher):
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         old = before.primary
-        if before.engine is Engine.GROUP and before.phase is Phase.SWITCHOVER:
+        if before.engine.traits.elects_primary and before.phase is Phase.SWITCHOVER:
             old = before.previous_primary  # it stays writable until the group has its new primary
         if old not in ("", self._context.me, after.primary):
             self._primary_ended = time.time()

@@ -22,7 +22,7 @@ from raftctl.inventory.model import SSHAccess, join_address
 CONNECT_SECONDS = 10.0  # applies separately to TCP connect, SSH banner, authentication and opening a channel
 KEEPALIVE_SECONDS = 15
 DEAD_MILLISECONDS = 30_000  # the connection ends if sent data is unacknowledged for this long
-SESSIONS_MAX = 6  # sshd usually allows 10 (MaxSessions); the rest is for `dial_unix`
+SESSIONS_MAX = 5  # sshd usually allows 10 (MaxSessions); the rest is for `dial_script`
 
 # paramiko logs the errors that it raises. Without a handler, Python would print these log records to the terminal.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())

@@ -1,4 +1,4 @@
-"""The statements that show whether writes can finish on a server (rule R18; see `planner/local/progress.py`)."""
+"""The statements that show whether writes can finish on a server (rule R18; see `planner/local/stalls.py`)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ FROM performance_schema.threads WHERE THREAD_ID IN (
 
 
 def count_sessions(conn: Connection) -> Row:
-    """Return the fields of `planner.local.progress.Sessions`."""
+    """Return the fields of `planner.local.stalls.Sessions`."""
     return conn.query(_SESSIONS, (ADMIN_USER,) * _SESSIONS.count("%s"))[0]
 
 

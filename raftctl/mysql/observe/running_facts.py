@@ -12,9 +12,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.fitness import ByHand, OtherChannel
 from raftctl.cluster.names import join_address
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.observation import MySQLObservation, OtherChannel, ReplicationOptions
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
 from raftctl.mysql.replication.replica import replica_status
@@ -77,7 +76,7 @@ def with_replication_options(conn: Connection, seen: MySQLObservation) -> MySQLO
         OtherChannel(name, join_address(host, port), runs=set(threads) != {"OFF"})
         for name, host, port, *threads in sorted(found["channels"] or ())
     )
-    options, channel = ByHand(tuple(sorted(filters)), found["delay"] or 0, tuple(channels)), seen.channel
+    options, channel = ReplicationOptions(tuple(sorted(filters)), found["delay"] or 0, tuple(channels)), seen.channel
     if channel is not None and options.delay_seconds and found["remaining"] is not None:
         # While the applier waits for the delay, no other table shows the transaction that is next.
         lag = max(channel.apply_lag_seconds or 0.0, float(options.delay_seconds - found["remaining"]))

@@ -86,12 +86,12 @@ def _filters(server: Server) -> set[str]:
         replicate = tuple((option, rule) for option, rule in server.options.items() if option in REPLICATION_FILTERS)
     filters = filter_texts((*replicate, *(server.facts.binlog_filters or ())))
     is_lossy = "ALL_LOSSY" in server.value("replica_type_conversions").split(",")
-    return filters | {LOSSY} if is_lossy and server.profile.engine is Engine.SEMI_SYNC else filters
+    return filters | {LOSSY} if is_lossy and server.profile.engine.traits.uses_channel else filters
 
 
 def own_filters(server: Server, others: Others) -> set[str]:
     """Return the filters that make this server's data differ from those of another data member."""
-    if server.profile.engine is Engine.GROUP:
+    if server.profile.engine.traits.vets_members:
         return _filters(server)  # MySQL allows none in a group
     return {
         one
@@ -120,7 +120,7 @@ def _unequal_filters(server: Server, others: Others) -> str | Seen | None:
     if server.is_set_up or server.role is not MemberRole.DATA or len(members) < 2:
         return None
     lacking = ", ".join(sorted(set.intersection(*(own_filters(member, Others([server])) for member in members))))
-    fix = "set the same filter here, or first remove it from the members: see docs/by-hand.md"
+    fix = "set the same filter here, or first remove it from the members: see docs/operate/replication.md"
     return Seen(f"it lacks {lacking}, so all replicas that have it would become unfit", fix) if lacking else None
 
 
@@ -155,7 +155,7 @@ def _init_replica(server: Server, _: Others) -> str | None:
 def _outsiders(server: Server, others: Others, *, acknowledging: bool) -> str:
     """Name the readers of `server` that are not members. Nothing, unless every member is known."""
     found = outsiders(server.facts.readers, {other.name: other.facts.server_uuid for other in others.servers})
-    counts = server.profile.engine is Engine.SEMI_SYNC
+    counts = server.profile.engine.traits.counts_acks
     return ", ".join(str(one) for one in found if others.are_all and (one.acknowledges and counts) == acknowledging)
 
 
@@ -183,7 +183,7 @@ def _outside_semi_sync(server: Server, others: Others) -> str | None:
     compares=True,
     violated_if="a replica or CDC tool that is not a member reads the binary log",
     why="raftctl does not point it to a new primary, and it may receive transactions that a failover removes",
-    fix="see docs/outsiders.md. Or add a replica with `raftctl_role: async`",
+    fix="see docs/operate/replication.md. Or add a replica with `raftctl_role: async`",
 )
 def _outside_replicas(server: Server, others: Others) -> str | None:
     found = _outsiders(server, others, acknowledging=False)

@@ -9,7 +9,7 @@ import functools
 from collections.abc import Callable
 from typing import Final
 
-from raftctl.cluster.fitness import Violated
+from raftctl.cluster.facts import Violated
 from raftctl.cluster.state import Engine
 from raftctl.mysql.connection.version import MINIMUM
 from raftctl.mysql.profile import profile_for

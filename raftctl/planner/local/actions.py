@@ -208,7 +208,7 @@ class StopWriting(Action, frozen=True):
 
 
 class Fence(Action, frozen=True):
-    """Stop all writes at once. ARCHITECTURE.md lists the steps under rule R8."""
+    """Stop all writes at once. docs/understand/safety.md lists the steps under rule R8."""
 
     why: str
 

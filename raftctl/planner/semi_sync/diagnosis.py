@@ -1,4 +1,4 @@
-"""Has the primary failed, and could a failover succeed? ARCHITECTURE.md lists the signs and their times."""
+"""Has the primary failed, and could a failover succeed? docs/understand/failures.md lists the signs."""
 
 from __future__ import annotations
 
@@ -221,7 +221,7 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         return Refusal(Reason.NO_TARGET, "; ".join(f"{report.member} is unfit: {report.unfit}" for report in up))
     if all(map(cannot_apply, up)):
         names = ", ".join(r.member for r in up)
-        why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/failures.md"
+        why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/operate/recovery.md"
         return Refusal(Reason.APPLIER_STOPPED, why)
     return None
 

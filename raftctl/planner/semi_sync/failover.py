@@ -328,7 +328,7 @@ def _ineligible(
         return Refusal(Reason.NOT_REPORTING, f"{member} does not answer any more", member)
     if cannot_apply(report):
         return Refusal(
-            Reason.APPLIER_STOPPED, f"an error stopped the applier of {member}: see docs/failures.md", member
+            Reason.APPLIER_STOPPED, f"an error stopped the applier of {member}: see docs/operate/recovery.md", member
         )
     return None
 

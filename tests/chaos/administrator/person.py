@@ -17,7 +17,7 @@ WAIT_SECONDS: Final = 60.0  # and gives up then, if the advice is to wait
 GIVE_UP_SECONDS: Final = 45.0  # or then, if all advice has been followed
 TOTAL_SECONDS: Final = 240.0
 
-_PROBLEM: Final = re.compile(r"(\S+): (.*) \(([a-z0-9-]+)\)")
+_PROBLEM: Final = re.compile(r"(?:  - )?(\S+): (.*) \(([a-z0-9-]+)\)")
 _COMMAND: Final = re.compile(r"`(raftctl [^`]+)`")
 _STARTS: Final = re.compile(r"\bstart\b|host is up", re.IGNORECASE)
 _RESTARTS: Final = re.compile(r"\brestart (its )?mysqld\b", re.IGNORECASE)

@@ -12,9 +12,9 @@ import pytest
 
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import failures
-from raftctl.bootstrap.original_settings import give_back
 from raftctl.bootstrap.run import bootstrap, examine
 from raftctl.bootstrap.set_up import stop_units
+from raftctl.bootstrap.undo import restore_settings
 from raftctl.client.waiting import on_all
 from raftctl.cluster.state import Engine
 from raftctl.errors import HostError, RaftctlError, RefusedError
@@ -138,7 +138,7 @@ def test_the_old_primary_is_restarted_after_a_switchover_and_uninstalling_gives_
         on_all(stop_units, site.cluster.hosts)
         for name in site.names:
             config = site.sandbox.directory / name / "controller.yaml"
-            give_back(config, is_primary=name == "db2")
+            restore_settings(config, is_primary=name == "db2")
             config.unlink()
         site.require_working()
         given = "SELECT @@sync_binlog, @@rpl_semi_sync_source_timeout, @@innodb_flush_log_at_trx_commit"

@@ -412,7 +412,14 @@ def test_settings_that_only_the_log_can_change_are_pointed_out(running: Sandbox)
 def test_why_there_is_no_leader_is_said_for_each_member(running: Sandbox) -> None:
     cluster = cluster_of(running)
     api = ApiClient.from_directory(cluster.credentials)
-    wait_until(lambda: not isinstance(formation.find_leader(api, cluster.members()), str), what="a leader")
+    wait_until(
+        lambda: (
+            not isinstance(
+                formation.leader_among(api.fetch_all(cluster.members(), "/v1/member", 2.0, MemberFacts)), str
+            )
+        ),
+        what="a leader",
+    )
     services = [running.host(name).services for name in ("db1", "db2")]
     for service in services:
         service.kill(Unit.WATCHDOG, signal.SIGSTOP, timeout=10)  # it would start the controller before bootstrap does
@@ -420,7 +427,7 @@ def test_why_there_is_no_leader_is_said_for_each_member(running: Sandbox) -> Non
         service.kill(Unit.CONTROLLER, timeout=30)
 
     def complaint() -> str | None:
-        found = formation.find_leader(api, cluster.members())
+        found = formation.leader_among(api.fetch_all(cluster.members(), "/v1/member", 2.0, MemberFacts))
         # while it still leads it may have an entry that it cannot commit any more
         return found if isinstance(found, str) and not found.startswith("the leader") else None
 

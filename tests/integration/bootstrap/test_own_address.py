@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from raftctl.bootstrap.checks.own_address import own_addresses
+from raftctl.bootstrap.checks.host_facts import own_addresses
 from raftctl.hosts.base import CommandResult
 from raftctl.hosts.local import LocalHost
 from raftctl.sandbox.network import NamespaceNetwork, free_subnet

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.errors import HostError
-from raftctl.hosts.systemd import run_here
+from raftctl.hosts.services import run_here
 from tests.support.disk import mounted
 
 pytestmark = [pytest.mark.timeout(60)]

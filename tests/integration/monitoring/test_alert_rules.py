@@ -10,11 +10,11 @@ from collections import defaultdict
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MySQLState, Outlook
+from raftctl.cluster.facts import FaultTolerance, MySQLState
 from raftctl.cluster.state import Pause
-from raftctl.controller.api.metrics import render
-from raftctl.monitoring.alerts import rules
-from raftctl.monitoring.failovers import Failover, Failovers
+from raftctl.controller.api.metrics import Failovers, render
+from raftctl.monitoring.prometheus import rules
+from raftctl.status.history import Failover
 from raftctl.status.model import Issue, IssueCode
 from tests.support.fake_controllers import make_credentials
 from tests.support.member_facts import (
@@ -157,9 +157,12 @@ STORIES = {
         [(30, changed(views(WELL), "db1", source=source(waits=n, waited_microseconds=n * 200_000))) for n in range(13)],
         ["SlowAcknowledgements db1"],
     ),
-    "at risk": ([(70, changed(views(WELL), "db2", outlook=Outlook(transactions_at_risk=5)))], ["TransactionsAtRisk"]),
+    "at risk": (
+        [(70, changed(views(WELL), "db2", tolerance=FaultTolerance(transactions_at_risk=5)))],
+        ["TransactionsAtRisk"],
+    ),
     "at risk by choice": (
-        [(70, views(healthy(state=cluster_state(required_acks=0)), outlook=Outlook(transactions_at_risk=5)))],
+        [(70, views(healthy(state=cluster_state(required_acks=0)), tolerance=FaultTolerance(transactions_at_risk=5)))],
         [],
     ),
     "certificates with time left": ([(310, views(WELL, expiries={"controller": 8 * DAY, "mysqld": 31 * DAY}))], []),
@@ -227,7 +230,7 @@ def test_the_configuration_and_the_rules_of_several_clusters_are_valid(tmp_path)
 
 
 def test_only_one_released_name_breaks_the_naming_rules():
-    more = {"failovers": failover(1, "db1"), "outlook": Outlook(), "expiries": {"controller": 1}}
+    more = {"failovers": failover(1, "db1"), "tolerance": FaultTolerance(), "expiries": {"controller": 1}}
     sample = sample_of("db2", with_state(healthy_group(), paused=Pause("", "eve", 0)), **more)
     done = promtool("check", "metrics", given=render(sample).decode())
     assert [line.split()[0] for line in (done.stdout + done.stderr).splitlines()] == ["raftctl_election_count"]

@@ -63,7 +63,7 @@ def test_a_lockout_works_while_commits_wait_for_the_replica_that_is_locked_out(
         wait_until(lambda: waiting_sessions(primary) == 1, what="the commit to wait")
         assert locked_out(primary) == frozenset()
 
-        accounts.lock_out(primary, "db2", timeout=DEADLINE_S)
+        accounts.lock_exactly(primary, ["db2"], known=(), timeout=DEADLINE_S)
 
         assert locked_out(primary) == {"db2"}
         assert observe(primary).receivers == ()
@@ -103,7 +103,7 @@ def test_lock_exactly_locks_and_admits_on_a_server_about_to_become_primary(mysql
 def test_accounts_follow_the_members(mysqld_factory: MySQLFactory) -> None:
     db1, _ = start_members(mysqld_factory, "db1", "db2")
     with db1.admin() as admin:
-        accounts.lock_out(admin, "db2", timeout=DEADLINE_S)
+        accounts.lock_exactly(admin, ["db2"], known=(), timeout=DEADLINE_S)
         accounts.lock_exactly(admin, (), known=("db1",), timeout=DEADLINE_S)
         assert locked_out(admin) == {"db2"}, "a former member is not let in again"
         before = observe(admin)
@@ -155,7 +155,7 @@ def test_the_rules_for_peoples_passwords_are_not_those_of_the_clusters_accounts(
 def test_an_account_stays_locked_when_its_password_is_set_again(standing: MySQLMember) -> None:
     with standing.admin() as admin:
         accounts.create_remote_account(admin, accounts.replication_user("db2"), PASSWORD)
-        accounts.lock_out(admin, "db2", timeout=DEADLINE_S)
+        accounts.lock_exactly(admin, ["db2"], known=(), timeout=DEADLINE_S)
         accounts.create_remote_account(admin, accounts.replication_user("db2"), PASSWORD)
         assert locked_out(admin) == {"db2"}
         accounts.drop_remote_account(admin, accounts.replication_user("db2"))

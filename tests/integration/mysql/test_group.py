@@ -56,7 +56,7 @@ def members(module_mysqld_factory: MySQLFactory) -> list[MySQLMember]:
 def group(members: list[MySQLMember]) -> list[MySQLMember]:
     """db1, which is the primary, and db2. Each test leaves both in their group."""
     with members[0].admin() as admin:
-        set_primary(admin, server_uuid(members[0]), running_transactions_s=1, timeout=DEADLINE_S)
+        set_primary(admin, server_uuid(members[0]), running_transactions_seconds=1, timeout=DEADLINE_S)
     return members
 
 
@@ -105,7 +105,7 @@ def test_a_group_from_founding_to_leaving(mysqld_factory: MySQLFactory, writers:
         assert view.gtid_received <= GTIDSet.parse(executed(db1))
 
         for _ in range(2):
-            set_primary(first, view.server_uuid, running_transactions_s=1, timeout=DEADLINE_S)
+            set_primary(first, view.server_uuid, running_transactions_seconds=1, timeout=DEADLINE_S)
         assert read_view(second).is_primary
         lock_exactly(second, ["db1"], known=["db1", "db2"], timeout=DEADLINE_S)
         writers.write(db2, 2).result(timeout=DEADLINE_S)
@@ -211,10 +211,8 @@ def test_a_complete_outage(mysqld_factory: MySQLFactory, writers: Writers, tmp_p
         log = SimpleNamespace(state=a_state(engine=Engine.GROUP))
         context: Any = SimpleNamespace(endpoint=admin.endpoint, log=log, directory=tmp_path, cluster_id="c1")
         unused: Any = None
-        assert (
-            ActionExecutor(context, authorities=unused, spare=list, cloning=unused, kill=unused).executed()[0]
-            == written
-        )
+        executor = ActionExecutor(context, authorities=unused, unsynced=unused, spare=list, cloning=unused, kill=unused)
+        assert executor.executed()[0] == written
     found_group(db2)
     assert values(db2) == [1]
 
@@ -251,7 +249,7 @@ def test_a_member_that_is_elected_while_its_accounts_change_stays_writable(group
     db1, db2 = group
     with db1.admin() as first, db2.admin() as second:
         with unlogged_and_writable(second):
-            set_primary(first, server_uuid(db2), running_transactions_s=3, timeout=DEADLINE_S)
+            set_primary(first, server_uuid(db2), running_transactions_seconds=3, timeout=DEADLINE_S)
             wait_until(lambda: not second.scalar("SELECT @@GLOBAL.read_only"), what="db2 to be writable")
         assert not second.scalar("SELECT @@GLOBAL.read_only")
 
@@ -272,7 +270,7 @@ def test_a_clients_table_lock_on_the_old_primary_can_be_ended(group: list[MySQLM
     db1, db2 = group
     with db1.root() as holder, db1.admin() as first, db2.admin() as second, ThreadPoolExecutor() as pool:
         holder.execute("LOCK TABLES t.t WRITE")
-        change = pool.submit(set_primary, second, server_uuid(db2), running_transactions_s=1, timeout=DEADLINE_S)
+        change = pool.submit(set_primary, second, server_uuid(db2), running_transactions_seconds=1, timeout=DEADLINE_S)
         wait_until(lambda: is_refused(db1), what="db1 to refuse queries")
         wait_until(lambda: observe(first).super_read_only, what="db1 to begin to become read-only")
         assert not observe(first).read_only
@@ -298,7 +296,7 @@ def test_a_clients_table_lock_on_a_new_primary_can_be_ended(group: list[MySQLMem
         holder.execute("LOCK TABLES t.t READ")
         writers.write(db1, 1).result(timeout=DEADLINE_S)
         uuid = server_uuid(db2)
-        change = pool.submit(set_primary, first, uuid, running_transactions_s=1, timeout=2 * DEADLINE_S)
+        change = pool.submit(set_primary, first, uuid, running_transactions_seconds=1, timeout=2 * DEADLINE_S)
         wait_until(lambda: read_view(second).is_primary, what="db2 to be elected")
         assert observe(second).read_only
         ended = wait_until(lambda: free_applier(second, timeout=DEADLINE_S), what="the applier to wait for the client")

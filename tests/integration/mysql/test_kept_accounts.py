@@ -12,6 +12,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
+from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
 from raftctl.mysql import accounts
 from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.connection.client import Endpoint
@@ -37,8 +38,11 @@ def a_new_controller(member: MySQLMember, directory: Path, password: Secret = PA
         members=dict,
         password=lambda _user, _uid: password,
         held_by=unused,
+        events_of=unused,
+        ask_leader=unused,
     )
-    return ActionExecutor(context, authorities=unused, spare=list, cloning=unused, kill=unused)
+    unsynced = UnsyncedRelayLog(directory, boot="first")
+    return ActionExecutor(context, authorities=unused, unsynced=unsynced, spare=list, cloning=unused, kill=unused)
 
 
 def test_accounts_that_are_right_are_left_alone(mysqld_factory: MySQLFactory, tmp_path: Path) -> None:

@@ -17,8 +17,8 @@ from raftctl.mysql.connection.client import Connection, Endpoint, connect, unver
 from raftctl.mysql.connection.errors import AccessDenied, ConnectFailed
 from raftctl.mysql.connection.sessions import sessions_of
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.observe.error_log import innodb_corruption
 from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.observe.running_facts import innodb_corruption
 from raftctl.mysql.observe.server_facts import missing_privileges, user_tables
 from raftctl.mysql.replication import replica, semisync
 from raftctl.mysql.replication.clone import AfterClone, clone_from, clone_progress

@@ -25,13 +25,13 @@ from raftctl.errors import UsageError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.notify import load_receivers
-from raftctl.notifications import wording
+from raftctl.notifications import model
 from raftctl.secret import Secret
 from tests.support.api_server import AUTHORITY, NOW, write_pair
 from tests.support.program import run_program
 from tests.support.receivers import TOKEN, a_mail_sink, a_webhook
 
-MESSAGE = wording.trial("orders", "db1", 0)
+MESSAGE = model.trial("orders", "db1", 0)
 
 
 def an_inventory(directory, *urls):

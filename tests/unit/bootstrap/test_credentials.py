@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import datetime as dt
-import os
 import stat
-from collections.abc import Callable
-from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
 
 from raftctl.bootstrap.credentials.cluster_ca import is_accepted
-from raftctl.bootstrap.credentials.files import exclusive, prepare, save, settled
-from raftctl.errors import RaftctlError, RefusedError, UsageError
-from raftctl.member_files.config import dump_secrets, load_secrets
+from raftctl.bootstrap.credentials.files import prepare, save
+from raftctl.errors import UsageError
+from raftctl.member_files.config import load_secrets
 
 NOW = dt.datetime.now(dt.UTC)
 
@@ -28,8 +25,8 @@ def complete(directory: Path) -> list[str]:
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
-    with exclusive(tmp_path / ".raftctl" / "orders"):
-        return tmp_path / ".raftctl" / "orders"
+    (tmp_path / ".raftctl" / "orders").mkdir(mode=0o700, parents=True)
+    return tmp_path / ".raftctl" / "orders"
 
 
 def test_all_files_are_created_once_and_private(directory: Path) -> None:
@@ -37,27 +34,6 @@ def test_all_files_are_created_once_and_private(directory: Path) -> None:
     assert complete(directory) == []
     modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in directory.iterdir()}
     assert {name for name, mode in modes.items() if mode & 0o077} == {"ca.crt", "client.crt"}
-    assert stat.S_IMODE(directory.stat().st_mode) == 0o700
-
-
-@pytest.mark.parametrize("lock", [exclusive, settled])
-def test_only_one_command_can_lock_the_directory(
-    directory: Path, lock: Callable[[Path], AbstractContextManager[None]]
-) -> None:
-    who = rf"another raftctl command uses {directory} \(process: {os.getpid()}\)"
-    with lock(directory), pytest.raises(RaftctlError, match=who), lock(directory):
-        pass
-    with lock(directory):
-        pass
-
-
-def test_no_member_can_be_added_during_a_rotation_of_the_passwords(directory: Path) -> None:
-    complete(directory)
-    present = load_secrets(directory / "secrets.json")
-    (directory / "secrets-next.json").write_bytes(dump_secrets(present))
-    with pytest.raises(RefusedError, match="interrupted") as refused, settled(directory):
-        pass
-    assert refused.value.reason == "rotation-unfinished"
 
 
 def test_nothing_is_written_before_save(directory: Path) -> None:

@@ -8,11 +8,12 @@ from types import SimpleNamespace
 import msgspec
 
 from raftctl.bootstrap.seed import find_empty_errant
-from raftctl.controller.watchers.errant_repair import HarmlessWatch, proof_mark
+from raftctl.controller.watchers.errant import ErrantRepairWatch, proof_mark
 from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.observe.server_facts import ReplicationChannel, bare_facts
 from tests.support.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
+from tests.support.watched_mysqld import a_mysqld
 
 
 def server(letter, executed, *, follows="", purged="", read_only="ON"):
@@ -58,7 +59,7 @@ def test_a_starting_controller_takes_the_proof_for_these_data_only(tmp_path):
     (tmp_path / name).write_bytes(content)
     state = a_state()
     context = SimpleNamespace(me="db2", directory=tmp_path, clock=float, log=SimpleNamespace(state=state), reports=dict)
-    watch = HarmlessWatch(context, report=lambda: a_report("db2", state=state), on_change=None, on_write=None)
+    watch = ErrantRepairWatch(context, a_mysqld(context, a_report("db2", state=state)))
     assert watch.findings(a_replica(executed="A:1-100,B:1")).harmless == gtids("B:1")
     assert not watch.findings(a_replica(executed="B:1")).harmless
 

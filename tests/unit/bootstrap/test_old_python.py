@@ -19,8 +19,7 @@ import pytest
 
 import raftctl
 from raftctl import socket_owner
-from raftctl.bootstrap.checks.host_facts import measure
-from raftctl.bootstrap.checks.own_address import own_addresses
+from raftctl.bootstrap.checks.host_facts import measure, own_addresses
 from raftctl.bootstrap.checks.write_rate import measure_fsync
 from raftctl.hosts.base import python_command
 from raftctl.hosts.local import LocalHost

@@ -9,8 +9,7 @@ import pytest
 
 from raftctl.bootstrap.checks.finding import Finding, Severity, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.checks.server_checks import STOP_BOOTSTRAP, server_of
+from raftctl.bootstrap.checks.preflight import STOP_BOOTSTRAP, check_cluster, server_of
 from raftctl.bootstrap.checks.startup import Startup
 from raftctl.bootstrap.install.system import Platform
 from raftctl.cluster.gtid import GTIDSet

@@ -11,7 +11,7 @@ from raftctl.bootstrap.install import runtime, units
 from raftctl.bootstrap.install.system import Platform, SystemPlan, plan_system
 from raftctl.hosts.base import Host
 from raftctl.hosts.local import LocalHost
-from raftctl.hosts.systemd import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
+from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout

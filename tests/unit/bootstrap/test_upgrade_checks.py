@@ -8,7 +8,7 @@ import pytest
 
 from raftctl.bootstrap.checks.finding import Severity
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.server_checks import check_upgrade
+from raftctl.bootstrap.checks.preflight import check_upgrade
 from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
 from raftctl.mysql.requirements.row import Others

@@ -21,8 +21,7 @@ from raftctl.controller.mysqld import reconciler as reconciler_module
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.errors import HostError
-from raftctl.hosts.services import Unit
-from raftctl.hosts.supervised import SupervisorServices
+from raftctl.hosts.services import SupervisorServices, Unit
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.actions import EnableWrites

@@ -9,7 +9,8 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from raftctl.cluster.fitness import ByHand, Fitness, Shared
+from raftctl.cluster.facts import Fitness, Shared
+from raftctl.cluster.observation import ReplicationOptions
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -23,7 +24,7 @@ from tests.support.planner_builders import a_member, a_replica, a_report, a_stat
 from tests.support.watched_mysqld import a_mysqld
 
 FILTER = ("replicate_ignore_db = app",)
-FILTERED = ProbeResult(1, a_replica(by_hand=ByHand(filters=FILTER)))
+FILTERED = ProbeResult(1, a_replica(by_hand=ReplicationOptions(filters=FILTER)))
 
 
 def watch_of_db2(directory: Path, changed: asyncio.Event, **filters: tuple[str, ...]) -> fitness.FitnessWatch:

@@ -139,7 +139,7 @@ def test_an_excluded_host_begins_with_an_empty_log(directory: Path, config: Path
 
 
 def test_a_person_can_return_to_the_old_log(directory: Path, config: Path) -> None:
-    """As docs/majority-lost.md says, if the survivor with the full log is lost for good."""
+    """As docs/operate/recovery.md says, if the survivor with the full log is lost for good."""
     join_with_empty_log(config, 2, "a")
     file = directory / "incarnation.json"
     file.write_text(file.read_text().replace('"incarnation":2', '"incarnation":1'))

@@ -16,7 +16,7 @@ from raftctl.controller.credentials import SecretsFile
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogAnswer, WatchdogFiles, encode
 from raftctl.controller.watchdog.watchdog import WatchdogPassword
-from raftctl.hosts.local_services import local_services
+from raftctl.hosts.services import local_services
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.secret import Secret, fingerprint
 from tests.support.waiting import wait_until

@@ -11,7 +11,7 @@ import time
 from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftctl.cluster.facts import MySQLState, Outlook
+from raftctl.cluster.facts import FaultTolerance, MySQLState
 from raftctl.cluster.state import Pause
 from raftctl.controller.api import metrics, routes
 from raftctl.controller.api.metrics import Failovers
@@ -63,7 +63,9 @@ def test_acknowledgements_are_in_seconds():
 
 def test_rules_and_dashboard_name_only_metrics_that_exist():
     failovers = Failovers(last=Failover(0, "db1", 1.0))
-    full = sample_of("db2", healthy_group(), failovers=failovers, tolerance=Outlook(), expiries={"controller": 0})
+    full = sample_of(
+        "db2", healthy_group(), failovers=failovers, tolerance=FaultTolerance(), expiries={"controller": 0}
+    )
     used = set(re.findall(r"\braftctl_\w+", json.dumps([rules(), dashboard()])))
     assert used - set(values(full)) == {"raftctl_issue"}, "a healthy cluster has none"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from raftctl.cluster.fitness import ByHand
+from raftctl.cluster.observation import ReplicationOptions
 from raftctl.cluster.state import Engine
 from raftctl.mysql.observe.running_facts import IDEMPOTENT, OtherEngines
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker
@@ -13,7 +13,7 @@ from raftctl.mysql.requirements.table import NOTICED, UNFIT, requirements
 from tests.support.planner_builders import a_channel, a_replica, a_source
 
 FILTER = "replicate_ignore_db = app"
-FILTERED = ByHand(filters=(FILTER,))
+FILTERED = ReplicationOptions(filters=(FILTER,))
 
 
 def after(*probes: Any) -> DataRecord:
@@ -35,7 +35,7 @@ def test_a_primary_applies_nothing_but_may_have_rows_of_its_own() -> None:
 
 
 def test_idempotent_is_excused_only_as_the_last_resort() -> None:
-    skipping = a_replica(executed="A:1-101", by_hand=ByHand(filters=(IDEMPOTENT,)))
+    skipping = a_replica(executed="A:1-101", by_hand=ReplicationOptions(filters=(IDEMPOTENT,)))
     assert after(a_replica(), skipping).applied_under == (IDEMPOTENT,)
     stuck = a_replica(channel=a_channel(receiver="CONNECTING", applier_running=False, applier_error_code=1032))
     assert after(stuck, skipping, skipping).applied_under == ()
@@ -46,7 +46,7 @@ def test_idempotent_is_excused_only_as_the_last_resort() -> None:
 
 
 def test_skipped_errors_are_excused_on_a_former_primary_until_its_restart() -> None:
-    skips = ByHand(filters=("replica_skip_errors = 1062",))
+    skips = ReplicationOptions(filters=("replica_skip_errors = 1062",))
     replica, later = (a_replica(executed=executed, by_hand=skips) for executed in ("A:1-101", "A:1-102"))
     assert after(a_replica(), replica).applied_under == skips.filters
     assert after(a_source(by_hand=skips), replica).applied_under == ()

@@ -447,7 +447,7 @@ def test_a_requested_target_must_be_a_survivor() -> None:
 
 @pytest.mark.parametrize(
     ("voters", "advice"),
-    [(("db1", "db2", "db3"), "raftctl bootstrap"), ((), "docs/majority-lost.md")],
+    [(("db1", "db2", "db3"), "raftctl bootstrap"), ((), "docs/operate/recovery.md")],
     ids=["never bootstrapped", "an earlier forced membership was interrupted"],
 )
 def test_without_a_cluster_there_is_nothing_to_force(voters: tuple[str, ...], advice: str) -> None:

@@ -8,7 +8,7 @@ import pytest
 from raftctl.cluster.commands import BeginFailover, Promote, Proof, ShrinkSyncSet
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase, Settings
-from raftctl.planner.fault_tolerance import outlook
+from raftctl.planner.fault_tolerance import predict_tolerance
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.refusal import Reason
@@ -260,8 +260,8 @@ def test_async_durability_waits_for_nobody():
 
 
 def test_status_tolerates_no_failure_meanwhile():
-    assert outlook(MEMORY, a_view(MEMORY)).failures_tolerated == 1
-    found = outlook(MEMORY, a_view(MEMORY, reports=[a_report("db3", state=MEMORY, **FORGOT)]))
+    assert predict_tolerance(MEMORY, a_view(MEMORY)).failures_tolerated == 1
+    found = predict_tolerance(MEMORY, a_view(MEMORY, reports=[a_report("db3", state=MEMORY, **FORGOT)]))
     assert (found.failures_tolerated, list(found.single_points)) == (0, ["db1"])
 
 
