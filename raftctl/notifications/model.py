@@ -122,7 +122,9 @@ def body(message: Message) -> str:
     """Say what has happened, how things stand, and what to do."""
     happened: list[str] = []
     to_do: list[str] = []
-    lines = list(_lines(message))
+    lines = list(_lines(message, with_context=True))
+    if sum(len("".join((line, *advice))) for line, advice in lines) > EVENTS_LENGTH_MAX:
+        lines = list(_lines(message, with_context=False))
     for number, (line, advice) in enumerate(lines):
         if sum(map(len, (*happened, *to_do, line, *advice))) > EVENTS_LENGTH_MAX:
             happened.append(f"- and {len(lines) - number} more: see `raftctl status` and `raftctl history`")
@@ -134,8 +136,10 @@ def body(message: Message) -> str:
     return "\n".join([*happened, "", *now, *to_do, signature])
 
 
-def _lines(message: Message) -> Iterator[tuple[str, list[str]]]:
-    """Yield each line with its advice. The events of one problem stand together, and have its advice once."""
+def _lines(message: Message, *, with_context: bool) -> Iterator[tuple[str, list[str]]]:
+    """Yield each line with its advice. The events of one problem stand together, and have its advice once.
+
+    `with_context`: add the problem's other issues."""
 
     def told(event: Occurrence) -> str:
         return _line(f"- {event.summary}: {event.text}" if event.text else f"- {event.summary}")
@@ -145,17 +149,18 @@ def _lines(message: Message) -> Iterator[tuple[str, list[str]]]:
 
     lost = next((problem for problem in message.problems if len(problem.issues) > 1), Problem((), (), ""))
     issues: dict[object, Issue] = {(issue.code, issue.member): issue for issue in lost.issues}
-    # Neither the end of an issue has advice, nor an entry of the history with the name of a code.
-    own = {issues[key]: one for one in message.events if one.advice and (key := (one.kind, one.member)) in issues}
+    own = {issues[key]: one for one in message.events if not one.resolved and (key := (one.kind, one.member)) in issues}
     for event in message.events:
         if event not in own.values():
             yield told(event), to_do(event.member, event.advice)
         elif event is next(iter(own.values())):
-            for number, issue in enumerate(issues.values()):
-                if issue in own or not issue.code.critical:  # the scheduler decides when that is told
+            advice = to_do(lost.members, lost.advice)
+            for issue in issues.values():
+                if issue in own or (with_context and not issue.code.critical):  # the scheduler times a critical one
                     line = told(own[issue]) if issue in own else _line(f"- {issue.code.entry.summary(issue.member)}")
                     indent = "  " if issue in lost.consequences else ""
-                    yield indent + line, [] if number else to_do(lost.members, lost.advice)
+                    yield indent + line, advice
+                    advice = []
 
 
 def trial(cluster: str, sender: str, at_ms: int) -> Message:

@@ -15,7 +15,7 @@ from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, Situation, ToldIssue, make_id, span
-from raftctl.status.advice import problems
+from raftctl.status.advice import advice
 from raftctl.status.catalogue import Urgency, entry_of
 from raftctl.status.history import (
     STEPS,
@@ -85,7 +85,7 @@ def begun(issues: Sequence[Issue], status: ClusterStatus, since_ms: int, *, basi
         at=utc(since_ms),
         summary=entry_of(code).summary(member),
         text="; ".join(issue.text for issue in issues),
-        advice=next(problem.advice for problem in problems(status) if first in problem.issues),
+        advice=advice(first, status),
     )
 
 

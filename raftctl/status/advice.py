@@ -57,6 +57,10 @@ def problems(status: ClusterStatus) -> list[Problem]:
     rows = [row for row in status.members if row.leader_contact and (row.in_sync_set or row.role != MemberRole.DATA)]
     heard = {(IssueCode.MEMBER_UNREACHABLE, row.name) for row in rows}
     causes = tuple(one for one in status.issues if one.code.entry.revive and (one.code, one.member) not in heard)
+    # The absence of a drained member may be planned, and that of a host which is not a member explains nothing.
+    drained = {row.name for row in status.members if row.drained_until and row.name != status.primary}
+    strangers = {issue.member for issue in status.issues if issue.code is IssueCode.NOT_A_MEMBER}
+    causes = tuple(one for one in causes if one.member not in drained | strangers) or causes
     found = [_lost_members(causes, status)] if causes and not status.unasked else []
     others = [issue for issue in status.issues if not (found and issue in found[0].issues)]
     found += [Problem((issue,), (), advice(issue, status)) for issue in others]
@@ -121,17 +125,21 @@ def _has_own_fault(row: MemberRow, losses: set[Loss]) -> bool:
 def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatus) -> str:
     """Name the one command that helps if the members do not come back."""
     logs = f"If that does not help, {_LOGS.format(member=' '.join(lost))}"
+    codes = {issue.code for issue in status.issues}
     if not any(row.raft.state for row in status.members):
         return "The fault may also be on this machine: run `raftctl doctor`"
     if Loss.QUORUM in losses:
         return "If the majority is lost for good, see `raftctl force-members --help`"
+    if Loss.PRIMARY in losses and (Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes):
+        return "If no failover follows and the primary is lost for good, see `raftctl force-members --help`"
     if Loss.PRIMARY in losses:
         return "If no failover follows, run `raftctl failover`" if status.primary else logs
-    if Loss.REQUIRED_REPLICAS in losses and any(issue.code is IssueCode.ACKS_SHORT for issue in status.issues):
+    if Loss.REQUIRED_REPLICAS in losses and IssueCode.ACKS_SHORT in codes:
         return "To write with fewer copies until then, run `raftctl config set durability_policy=available`"
     if row := next((row for row in lost.values() if row.raft.state is None), None):
         remove = f"If {row.name} or its Raft log is lost for good, run `raftctl member remove {row.name}`"
-        return f"{logs}. {remove}" if row.via else remove  # its mysqld answers, so the host has logs to read
+        has_logs = any(one.via for one in lost.values())  # something on that host answers
+        return f"{logs}. {remove}" if has_logs else remove
     are_down = all(row.mysql and row.mysql.state == MySQLState.DOWN for row in lost.values())
     if are_down and status.primary and not any(row.in_sync_set for row in lost.values()):
         return f"If it does not start, see its error log{START_AFRESH}"

@@ -47,6 +47,8 @@ ONE_CAUSE = {
     "in a failover": (without(f.with_state(ORPHANED, primary="", phase=Phase.FAILOVER), "db1"), "logs db1"),
     "last replica": (without(mysqlds(WITNESSED, db1=WAITS), "db3"), "config set durability_policy=available"),
     "lowered": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db3"), "member remove db3"),
+    "lone primary": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db1"), FORCE),
+    "primary and a mysqld": (without(in_state(WELL, "db3"), "db1"), FORCE),
     "mysqld": (in_state(WELL, "db3"), "logs db3"),
     "mysqld that stays down": (in_state(SHRUNK, "db3"), "bootstrap"),
     "primary's mysqld": (in_state(ORPHANED, "db1"), "failover"),
@@ -94,3 +96,14 @@ def test_what_a_loss_does_not_explain_keeps_its_own_advice(answers, code):
     status = status_of(answers)
     (issue,) = (one for one in status.issues if one.code == code)
     assert [one.advice for one in problems(status) if one.issues == (issue,)] == [advice(issue, status)]
+
+
+def test_a_lost_host_does_not_hide_what_to_do_about_another_hosts_mysqld():
+    (problem,) = problems(status_of(without(in_state(WITNESSED, "db3"), "w1")))
+    assert commands(problem) == ["logs db3 w1", "member remove w1"]
+
+
+def test_a_drained_member_is_no_part_of_another_loss():
+    status = status_of(without(in_state(WITNESSED, "db3"), "w1"))
+    rows = tuple(f.replace(row, drained_until="9999" if row.name == "db3" else None) for row in status.members)
+    assert [problem.members for problem in problems(f.replace(status, members=rows))] == ["w1", "db3"]

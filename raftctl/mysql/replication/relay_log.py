@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from collections.abc import Callable
@@ -108,6 +109,8 @@ def _names(index: Path, owner: int | None) -> list[str]:
         except FileNotFoundError:
             if not any(file.name.startswith(f"{index.stem}.") for file in index.parent.iterdir()):
                 return []
+    with contextlib.suppress(FileNotFoundError):  # a slow disk may have used up the time in one look
+        return read_index(index, owner=owner)
     raise FileNotFoundError(errno.ENOENT, f"{index} is missing, but relay logs exist")
 
 
