@@ -105,11 +105,11 @@ bench: $(READY) ## throughput and failover beside MySQL alone, in ROUNDS rounds;
 	$(BIN)/python -m tests.bench --rounds $(ROUNDS) $(if $(PART),--part $(PART)) $(ARGS)
 
 bench-raft: $(READY) ## our Raft beside etcd and PySyncObj, in ROUNDS interleaved rounds
-	$(BIN)/python -m tests.bench.raft_against_peers --rounds $(ROUNDS)
+	$(BIN)/python -m tests.bench.raft.raft_against_peers --rounds $(ROUNDS)
 
 MINUTES ?= 10
 bench-hogs: $(READY) ## our Raft for MINUTES beside four programs that only compute: no needless election
-	$(BIN)/python -m tests.bench.raft_under_hogs --minutes $(MINUTES)
+	$(BIN)/python -m tests.bench.raft.raft_under_hogs --minutes $(MINUTES)
 
 SEED ?=
 NODES ?= 3

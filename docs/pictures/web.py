@@ -7,11 +7,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from raftctl.sandbox.base import Target
-from tests.support.chromium import chromium
-from tests.support.outside_replica import outside_replica
+from tests.support.programs.chromium import chromium
+from tests.support.programs.outside_replica import outside_replica
+from tests.support.programs.web import start_web
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
-from tests.support.web import start_web
 
 
 def main() -> None:

@@ -8,7 +8,8 @@
     binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replica.py
     files that a CLONE has replaced    deleting them                           data_directory.py
 
-Each needs a Clearance, which only `clear` gives. tests/unit/test_erasing.py fails for code that goes around this.
+Each needs a Clearance, which only `clear` gives.
+tests/unit/project/test_erasing.py fails for code that goes around this.
 The pre-start check uses this module, so it does not import PyMySQL."""
 
 from __future__ import annotations

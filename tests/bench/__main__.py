@@ -22,7 +22,7 @@ from raftctl.sandbox.distribution import find_or_fetch
 from tests.bench import machine, names, page, parts, results
 from tests.bench.choices import DISKS, WORKLOADS, Choices
 from tests.bench.results import Results, Run
-from tests.support.haproxy import haproxy_command
+from tests.support.programs.haproxy import haproxy_command
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -25,7 +25,7 @@ from tests.bench.clusters import GIVE_UP_SECONDS, System
 from tests.bench.names import DIRECT, HAPROXY, VIP
 from tests.bench.results import Samples
 from tests.support import vip
-from tests.support.haproxy import start_haproxy
+from tests.support.programs.haproxy import start_haproxy
 from tests.support.waiting import wait_until
 
 TIMEOUT_SECONDS: Final = 1.0

@@ -18,7 +18,7 @@ from raftctl.sandbox.apt import AptSource, PrivateApt
 from raftctl.sandbox.distribution import cache_directory
 from raftctl.sandbox.network import free_ports
 from tests.bench.clients import Client, EtcdClient, LineClient
-from tests.support.peer_certificates import write_certificates
+from tests.support.builders.peer_certificates import write_certificates
 
 ROOT = Path(__file__).parents[2]
 NAMES = ("n1", "n2", "n3")
@@ -136,7 +136,7 @@ class _Python(System):
 
 class Raftctl(_Python):
     name = "raftctl"
-    module = "tests.bench.node_raftctl"
+    module = "tests.bench.raft.node_raftctl"
     interpreter = sys.executable
 
     def more_settings(self, member: str, directory: Path) -> dict[str, Any]:
@@ -145,7 +145,7 @@ class Raftctl(_Python):
 
 class PySyncObj(_Python):
     name = "PySyncObj (never syncs)"
-    module = "tests.bench.node_pysyncobj"
+    module = "tests.bench.raft.node_pysyncobj"
 
     def __init__(self, directory: Path) -> None:
         """Installs it into a virtual environment of its own in `directory`."""

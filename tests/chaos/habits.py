@@ -20,7 +20,7 @@ from raftctl.status.model import ClusterStatus
 from tests.chaos.journal import Journal, Operation, Outcome, Work
 from tests.chaos.outcome import data_members, root_of
 from tests.chaos.schedule import Habit
-from tests.support.outside_replica import OutsideReplica
+from tests.support.programs.outside_replica import OutsideReplica
 from tests.support.stage import Stage
 
 _T = TypeVar("_T")

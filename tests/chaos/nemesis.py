@@ -25,8 +25,8 @@ from tests.chaos.outcome import describe
 from tests.chaos.power import Power
 from tests.chaos.schedule import Fault, Kind, Whom
 from tests.chaos.settings import Settings
-from tests.support.disk import Disk
-from tests.support.power_cuts import power_on
+from tests.support.faults.disk import Disk
+from tests.support.faults.power_cuts import power_on
 from tests.support.stage import Stage
 
 STATUS_SECONDS: Final = 1.5  # a fault does not wait long to learn who has which role

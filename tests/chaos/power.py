@@ -11,9 +11,9 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import connect
 from tests.chaos.outcome import data_members, root_of
-from tests.support.power_cuts import cut_power
+from tests.support.faults.power_cuts import cut_power
+from tests.support.faults.torn_relay_log import Tear
 from tests.support.stage import Stage
-from tests.support.torn_relay_log import Tear
 
 HOSTS: Final = "hosts cut"
 LOST: Final = "received transactions lost"

@@ -29,7 +29,7 @@ from tests.chaos.schedule import ALL_THE_TIME, NOT_IN_A_GROUP, OUTSIDERS, Act, H
 from tests.chaos.summary import Result
 from tests.chaos.trials import Trials
 from tests.support import vip
-from tests.support.outside_replica import OutsideReplica, outside_replica
+from tests.support.programs.outside_replica import OutsideReplica, outside_replica
 from tests.support.stage import Stage, connect_soon, start_stage
 
 PROGRESS_SECONDS: Final = 90.0  # after healing, until clients that follow the primary get on

@@ -20,7 +20,7 @@ from tests.chaos.checker import Lapse
 from tests.chaos.journal import Journal
 from tests.chaos.outcome import root_of
 from tests.support.dba import dba_login, make_dba
-from tests.support.outside_replica import USER as OUTSIDER
+from tests.support.programs.outside_replica import USER as OUTSIDER
 from tests.support.stage import Stage
 
 UNSAFE: Final = (

@@ -12,7 +12,7 @@ import pytest
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.chaos.run import Plan, Run, tell
 from tests.chaos.summary import summary
-from tests.support import disk
+from tests.support.faults import disk
 
 MINUTES = 1.6
 SEED = int(os.environ.get("RAFTCTL_CHAOS_SEED", "6"))  # its first round is a trial of a healthy cluster

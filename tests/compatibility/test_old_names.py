@@ -28,8 +28,8 @@ from raftctl.sandbox import layout
 from raftctl.sandbox.cluster import open_or_plan
 from tests.compatibility.describe import example
 from tests.compatibility.recorded import unpack_files
-from tests.support.api_server import api
-from tests.support.planner_builders import a_member
+from tests.support.builders.api_server import api
+from tests.support.builders.planner_builders import a_member
 from tests.support.program import run_program
 
 

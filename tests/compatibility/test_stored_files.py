@@ -35,7 +35,7 @@ from raftctl.mysql.binlog.saved import saved_in
 from raftctl.raftnode.wal_records import read_log
 from raftctl.sandbox import layout
 from tests.compatibility.recorded import VERSIONS, lines, unpack_files
-from tests.support.format1_members import migrate_members
+from tests.support.builders.format1_members import migrate_members
 
 MEMBERS = ("db1", "db2", "db3", "w1")
 FORMAT_1 = {"floor": "required_gtids", "roster": "member_changes", "gate_seconds": "pre_start_seconds"}

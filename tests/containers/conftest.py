@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.adoption import DEFAULTS_WITH_GTIDS, Adoption, adopt
-from tests.support.container_hosts import ContainerHosts, container_hosts
+from tests.support.hosts.adoption import DEFAULTS_WITH_GTIDS, Adoption, adopt
+from tests.support.hosts.container_hosts import ContainerHosts, container_hosts
 from tests.support.stage import Stage
 
 DATA_BYTES = 32 << 20

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.support import hand_made
-from tests.support.container_hosts import container_hosts
-from tests.support.layouts import DEBIAN, ORACLE_RPM, PERCONA_RPM, TARBALL, TARBALL_8_0
-from tests.support.page_commands import page_commands
+from tests.support.hosts.container_hosts import container_hosts
+from tests.support.hosts.layouts import DEBIAN, ORACLE_RPM, PERCONA_RPM, TARBALL, TARBALL_8_0
+from tests.support.programs.page_commands import page_commands
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]

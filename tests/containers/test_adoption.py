@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.adoption import DEFAULTS_WITH_GTIDS, Adoption, adopt
-from tests.support.container_hosts import container_hosts
+from tests.support.hosts.adoption import DEFAULTS_WITH_GTIDS, Adoption, adopt
+from tests.support.hosts.container_hosts import container_hosts
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(3600)]
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 import pytest
 import yaml
 
-from tests.support.container_hosts import ContainerHosts, container_hosts
 from tests.support.container_image import BARE_IMAGE
+from tests.support.hosts.container_hosts import ContainerHosts, container_hosts
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]

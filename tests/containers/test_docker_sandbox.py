@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from raftctl.sandbox.cluster import Target
-from tests.support.container_hosts import require_engine, require_images
 from tests.support.container_image import BASE, docker
+from tests.support.hosts.container_hosts import require_engine, require_images
 from tests.support.stage import Stage, start_stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]

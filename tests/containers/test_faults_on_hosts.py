@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.support.container_hosts import ContainerHosts
+from tests.support.hosts.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

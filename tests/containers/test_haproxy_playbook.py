@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.api_server import AUTHORITY
-from tests.support.container_hosts import container_hosts
+from tests.support.builders.api_server import AUTHORITY
+from tests.support.hosts.container_hosts import container_hosts
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 import yaml
 
-from tests.support.container_hosts import ContainerHosts
+from tests.support.hosts.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

@@ -12,8 +12,8 @@ import pytest
 import yaml
 
 from raftctl.hosts.locate import UNIT_HINT
-from tests.support.container_hosts import ContainerHosts, container_hosts
-from tests.support.layouts import PERCONA_RPM, TARBALL
+from tests.support.hosts.container_hosts import ContainerHosts, container_hosts
+from tests.support.hosts.layouts import PERCONA_RPM, TARBALL
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.docker, pytest.mark.long, pytest.mark.timeout(900)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.container_hosts import ContainerHosts
+from tests.support.hosts.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]

@@ -12,7 +12,7 @@ from raftctl.errors import EarlierFormatError
 from raftctl.inventory.load import load_inventory
 from raftctl.migrations.run import bootstrap
 from raftctl.mysql.connection.client import Endpoint
-from tests.support.container_hosts import container_hosts
+from tests.support.hosts.container_hosts import container_hosts
 from tests.support.releases import Release
 from tests.support.stage import Stage
 

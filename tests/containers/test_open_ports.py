@@ -10,7 +10,7 @@ import ssl
 import pymysql
 import pytest
 
-from tests.support.container_hosts import ContainerHosts
+from tests.support.hosts.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]

@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from raftctl.sandbox.distribution import MySQLDistribution
-from tests.support.container_hosts import ContainerHosts, container_hosts
 from tests.support.container_image import BARE_IMAGE
-from tests.support.page_commands import page_commands
+from tests.support.hosts.container_hosts import ContainerHosts, container_hosts
+from tests.support.programs.page_commands import page_commands
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]

@@ -12,7 +12,7 @@ import pytest
 import raftctl
 from raftctl.bootstrap.run import bootstrap
 from raftctl.cluster.versions import CLUSTER_VERSION
-from tests.support.container_hosts import container_hosts
+from tests.support.hosts.container_hosts import container_hosts
 from tests.support.releases import Release
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]

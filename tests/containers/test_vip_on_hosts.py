@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from tests.support import vip
-from tests.support.container_hosts import container_hosts
+from tests.support.hosts.container_hosts import container_hosts
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 

@@ -17,8 +17,8 @@ from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
 from tests.support.dba import dba_of
+from tests.support.faults.locks import appliers_held, writes_held
 from tests.support.hand_made import sandbox_sql
-from tests.support.locks import appliers_held, writes_held
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

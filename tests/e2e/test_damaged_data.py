@@ -12,8 +12,8 @@ from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.integration.unacknowledged.test_cut_on_mysqld import assert_mysqlbinlog_reads
-from tests.support.damage import age_last_page, has_pages
-from tests.support.errant import write_errant
+from tests.support.faults.damage import age_last_page, has_pages
+from tests.support.faults.errant import write_errant
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

@@ -10,8 +10,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
-from tests.support.errant import undo_errant, write_errant
-from tests.support.locks import writes_held
+from tests.support.faults.errant import undo_errant, write_errant
+from tests.support.faults.locks import writes_held
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

@@ -15,8 +15,8 @@ from raftctl.mysql.binlog.search import end_of_log
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import IssueCode
-from tests.support.errant import write_errant
 from tests.support.existing_group import root
+from tests.support.faults.errant import write_errant
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 

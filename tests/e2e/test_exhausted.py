@@ -22,7 +22,7 @@ from raftctl.planner.group.settings import WEIGHT
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import ClusterStatus, IssueCode
-from tests.support.own_disk import own_disk
+from tests.support.faults.own_disk import own_disk
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 

@@ -12,8 +12,8 @@ from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.cluster import Target
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus, MySQLRow
+from tests.support.faults.root_job import RootJob
 from tests.support.hand_made import sandbox_sql
-from tests.support.root_job import RootJob
 from tests.support.sandboxes import mysqld_socket
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until

@@ -15,7 +15,7 @@ from raftctl.sandbox.dba_files import OptionFile
 from raftctl.sandbox.distribution import find_or_fetch
 from raftctl.sandbox.mysqld import greets
 from tests.support.as_root import codes, roles, sql
-from tests.support.layouts import mysql_8_0
+from tests.support.hosts.layouts import mysql_8_0
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 

@@ -18,12 +18,12 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.writer import Writer
 from raftctl.status.model import ClusterStatus, IssueCode
-from tests.support.disk import can_be_had
-from tests.support.locks import appliers_held
-from tests.support.power import unavailable
-from tests.support.power_cuts import Loss, cut_power, power_on
+from tests.support.faults.disk import can_be_had
+from tests.support.faults.locks import appliers_held
+from tests.support.faults.power import unavailable
+from tests.support.faults.power_cuts import Loss, cut_power, power_on
+from tests.support.faults.torn_relay_log import Tear
 from tests.support.stage import CALM, Stage, start_stage
-from tests.support.torn_relay_log import Tear
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]

@@ -15,7 +15,7 @@ from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.sessions import end_sessions_of
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
-from tests.support.server_certificates import LONG_AGO, install, new_pair
+from tests.support.builders.server_certificates import LONG_AGO, install, new_pair
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
@@ -31,7 +31,14 @@ def impostor_at(stage: Stage, member: str, directory: Path) -> Iterator[dict[str
     network = stage.sandbox.layout.network()
     assert network is not None
     place = stage.sandbox.layout.member(member)
-    program = [sys.executable, "-m", "tests.support.impostor", str(directory), place.address, str(place.mysql_port)]
+    program = [
+        sys.executable,
+        "-m",
+        "tests.support.faults.impostor",
+        str(directory),
+        place.address,
+        str(place.mysql_port),
+    ]
     command = ["ip", "netns", "exec", network.namespace(member), *program]
     seen: dict[str, str | int] = {}
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:

@@ -17,7 +17,7 @@ from raftctl.planner.local.stalls import STALL_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.dba_files import OptionFile
 from tests.support.as_root import codes, holding, roles, root, sql
-from tests.support.frozen_thread import frozen
+from tests.support.faults.frozen_thread import frozen
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 

@@ -17,7 +17,7 @@ import pytest
 
 from raftctl.hosts.services import Unit
 from raftctl.sandbox.cluster import Target
-from tests.support import strangers
+from tests.support.faults import strangers
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 

@@ -20,8 +20,8 @@ from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import ClusterStatus, IssueCode
-from tests.support.errant import write_errant
-from tests.support.locks import writes_held
+from tests.support.faults.errant import write_errant
+from tests.support.faults.locks import writes_held
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 

@@ -24,7 +24,7 @@ from raftctl.mysql.connection.errors import ConnectionLost, OfflineMode, ServerG
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
-from tests.support.own_disk import own_disk
+from tests.support.faults.own_disk import own_disk
 from tests.support.stage import SideClient, Stage, connect_soon
 from tests.support.waiting import wait_until
 

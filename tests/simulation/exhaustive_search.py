@@ -28,7 +28,7 @@ from tests.simulation.exhaustive_model import (
     successors,
     written,
 )
-from tests.support.planner_builders import a_state
+from tests.support.builders.planner_builders import a_state
 
 ROUNDS = 40
 _TO_DISK = "acknowledge_from changes to disk"  # a step that only `Start.after` can take

@@ -40,7 +40,7 @@ from raftctl.planner.requests import plan_request
 from raftctl.planner.view import ClusterView, Seen
 from tests.simulation.cluster.mysqld import Violation
 from tests.simulation.exhaustive_model import NAMES, UUIDS, gtids, mask_of
-from tests.support.planner_builders import a_member, a_replica, a_semi_sync, a_state
+from tests.support.builders.planner_builders import a_member, a_replica, a_semi_sync, a_state
 
 replace = msgspec.structs.replace
 T = TypeVar("T")

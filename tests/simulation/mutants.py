@@ -315,7 +315,11 @@ HIGH_WATER, REHEARSAL, REPORTS = "planner/high_water.py", "planner/rehearsal.py"
 DIAGNOSIS, PROMOTION = "planner/semi_sync/diagnosis.py", "planner/semi_sync/leader.py"
 MUTANTS += [
     Mutant(
-        "R15: erase the only copy", "mysql/erasing.py", "and not accepted:", "and False:", "tests/unit/test_erasing.py"
+        "R15: erase the only copy",
+        "mysql/erasing.py",
+        "and not accepted:",
+        "and False:",
+        "tests/unit/project/test_erasing.py",
     ),
     Mutant("R16: overlook older data", HIGH_WATER, "bool(lost or dropped) or", "bool(dropped) or", RULES),
     Mutant("R16: overlook a shorter relay log", HIGH_WATER, "bool(lost or dropped) or", "bool(lost) or", RULES),

@@ -27,7 +27,7 @@ from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.explain import explain_loss
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.primary import terms_for
-from tests.support.planner_builders import a_channel, a_member, a_replica, a_report, a_state, a_view
+from tests.support.builders.planner_builders import a_channel, a_member, a_replica, a_report, a_state, a_view
 
 replace = msgspec.structs.replace
 ASYNC = Settings(durability="async")

@@ -35,7 +35,7 @@ from raftctl.sandbox.writer import Tally, Writer
 from raftctl.status.model import ClusterStatus
 from tests.support.cluster_logs import watched_sandbox
 from tests.support.diagnosis import busy_sessions
-from tests.support.disk import Disk, mounted
+from tests.support.faults.disk import Disk, mounted
 from tests.support.paced_writer import BUSY_PAUSE_SECONDS, PacedWriter
 from tests.support.program import run_program
 from tests.support.sandboxes import CALM_ELECTION_TIMEOUT

@@ -23,10 +23,10 @@ from raftctl.controller.node import Node
 from raftctl.errors import UsageError
 from raftctl.inventory.load import changed_settings, load_inventory, written_settings
 from raftctl.member_files import config
-from tests.support.api_server import api
-from tests.support.bootstrap_builders import configuration
-from tests.support.instant_log import InstantLog
-from tests.support.planner_builders import a_change, a_state, an_init
+from tests.support.builders.api_server import api
+from tests.support.builders.bootstrap_builders import configuration
+from tests.support.builders.instant_log import InstantLog
+from tests.support.builders.planner_builders import a_change, a_state, an_init
 from tests.support.releases import Release
 
 MEMORY = Settings(acknowledge_from="memory")

@@ -10,7 +10,7 @@ import threading
 
 from raftctl.cluster.codec import first_look
 from raftctl.member_files.config import dump, parse_config
-from tests.support.bootstrap_builders import configuration
+from tests.support.builders.bootstrap_builders import configuration
 
 PROGRAM = """
 import sys, threading, time

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet, Interval
-from tests.support.binlog_files import binlog, transaction
-from tests.support.torn_relay_log import INDEX, RelayLog, Tear
+from tests.support.builders.binlog_files import binlog, transaction
+from tests.support.faults.torn_relay_log import INDEX, RelayLog, Tear
 
 UUID = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 TRANSACTIONS = [transaction(Interval(UUID, "", n, n), rows=b"r" * 500) for n in range(1, 41)]

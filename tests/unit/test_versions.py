@@ -28,8 +28,8 @@ from raftctl.planner.requests import raise_version
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import FORMAT_VERSION, encode_record, read_log
 from raftctl.sandbox import layout
-from tests.support.member_facts import healthy, with_state
-from tests.support.planner_builders import a_member, a_report, a_state, a_view
+from tests.support.builders.member_facts import healthy, with_state
+from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view
 
 NEXT = CLUSTER_VERSION + 1
 STATE = a_state(

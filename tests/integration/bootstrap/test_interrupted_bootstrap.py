@@ -17,7 +17,7 @@ from raftctl.sandbox.cluster import Sandbox
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape
 from raftctl.secret import Secret
-from tests.support.cut_command import RUN_SECONDS, cut_at_every_step
+from tests.support.faults.cut_command import RUN_SECONDS, cut_at_every_step
 from tests.support.program import run_program
 from tests.support.sandboxes import CALM_SETTINGS, mysqld_socket, planned_sandbox, query
 from tests.support.waiting import wait_until

@@ -20,7 +20,7 @@ from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.up import bring_up
-from tests.support.cut_command import RUN_SECONDS, cut_at_every_step
+from tests.support.faults.cut_command import RUN_SECONDS, cut_at_every_step
 from tests.support.program import run_program
 from tests.support.sandboxes import CALM_SETTINGS, planned_sandbox
 from tests.support.waiting import wait_until

@@ -23,7 +23,7 @@ from raftctl.mysql.accounts import create_admin
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.host import SandboxHost
 from raftctl.secret import Secret
-from tests.support.bootstrap_builders import configuration
+from tests.support.builders.bootstrap_builders import configuration
 from tests.support.mysqld import MySQLFactory, RunningMySQL, free_port
 
 pytestmark = pytest.mark.mysql

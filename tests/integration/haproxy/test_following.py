@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from raftctl.bootstrap.credentials.cluster_ca import create_authority
-from tests.support.api_server import NOW
-from tests.support.haproxy import VERSIONS, HAProxy, start_haproxy
-from tests.support.scripted_members import ScriptedMember, scripted_cluster
+from tests.support.builders.api_server import NOW
+from tests.support.builders.scripted_members import ScriptedMember, scripted_cluster
+from tests.support.programs.haproxy import VERSIONS, HAProxy, start_haproxy
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("version", VERSIONS)]

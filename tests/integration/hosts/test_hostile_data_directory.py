@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.hostile_user import TASKS
+from tests.support.faults.hostile_user import TASKS
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="acting as root and as mysqld's user needs root"),
@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[3]
 
 
 def attack(task: str, stride: int) -> None:
-    command = [sys.executable, "-m", "tests.support.hostile_user", task, str(stride)]
+    command = [sys.executable, "-m", "tests.support.faults.hostile_user", task, str(stride)]
     done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=1100, check=False)
     assert done.returncode == 0, done.stderr[-3000:]
     *harm, summary = done.stdout.splitlines()

@@ -11,7 +11,7 @@ from raftctl.hosts.ssh.host import shared_connections
 from raftctl.inventory.model import ConnectionType
 from raftctl.runner.lock import lock_hosts
 from tests.support.operators import operator, refusal
-from tests.support.sshd import sshd
+from tests.support.programs.sshd import sshd
 from tests.support.waiting import wait_until
 
 

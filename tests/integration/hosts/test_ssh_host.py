@@ -17,7 +17,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.ssh.connection import SSHConnection, SSHConnections
 from raftctl.hosts.ssh.host import SSHHost
 from raftctl.inventory.model import SSHAccess
-from tests.support.sshd import RunningSSHD, make_key, sshd
+from tests.support.programs.sshd import RunningSSHD, make_key, sshd
 from tests.support.waiting import wait_until
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from raftctl.errors import HostError
 from raftctl.hosts.services import run_here
-from tests.support.disk import mounted
+from tests.support.faults.disk import mounted
 
 pytestmark = [pytest.mark.timeout(60)]
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import yaml
 
-from tests.support.fake_controllers import fake_cluster, make_credentials
-from tests.support.member_facts import healthy
-from tests.support.sshd import sshd
+from tests.support.builders.fake_controllers import fake_cluster, make_credentials
+from tests.support.builders.member_facts import healthy
+from tests.support.programs.sshd import sshd
 
 
 def test_status_through_ssh(tmp_path: Path) -> None:

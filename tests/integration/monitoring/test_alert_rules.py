@@ -16,8 +16,8 @@ from raftctl.controller.api.metrics import Failovers, render
 from raftctl.monitoring.prometheus import rules
 from raftctl.status.history import Failover
 from raftctl.status.model import Issue, IssueCode
-from tests.support.fake_controllers import make_credentials
-from tests.support.member_facts import (
+from tests.support.builders.fake_controllers import make_credentials
+from tests.support.builders.member_facts import (
     cluster_state,
     cut_off,
     healthy,
@@ -27,8 +27,8 @@ from tests.support.member_facts import (
     with_mysql_state,
     with_state,
 )
-from tests.support.prometheus import promtool, write_files
-from tests.support.scrapes import sample_of, series_of
+from tests.support.builders.scrapes import sample_of, series_of
+from tests.support.programs.prometheus import promtool, write_files
 
 NAMES = ("db1", "db2", "db3")
 STEP_SECONDS = 5

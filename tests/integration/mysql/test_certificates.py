@@ -19,10 +19,10 @@ from raftctl.mysql.connection.errors import ConnectFailed, UnknownServer
 from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication import clone, replica
-from tests.support.impostor import Impostor
+from tests.support.builders.server_certificates import LONG_AGO, install, new_issuer, new_pair, write
+from tests.support.faults.impostor import Impostor
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, executed, start_members, wait_receiving
 from tests.support.mysqld import MySQLFactory
-from tests.support.server_certificates import LONG_AGO, install, new_issuer, new_pair, write
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql

@@ -9,7 +9,7 @@ import pytest
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.observe.running_facts import innodb_corruption
-from tests.support.damage import age_last_page
+from tests.support.faults.damage import age_last_page
 from tests.support.mysql_members import Writers, start_members, values
 from tests.support.mysqld import MySQLFactory
 

@@ -27,6 +27,7 @@ from raftctl.mysql.fencing import allow_writes, is_read_only, set_super_read_onl
 from raftctl.mysql.group.plugin import configure, force_members, found, join, leave, read_view, set_primary
 from raftctl.mysql.observe.probe import ACCOUNTS_LOCKED, observe
 from tests.integration.mysql.test_client import over_tcp
+from tests.support.builders.planner_builders import a_state
 from tests.support.group_members import (
     account,
     found_group,
@@ -37,7 +38,6 @@ from tests.support.group_members import (
 )
 from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, executed, lose_the_end, values
 from tests.support.mysqld import MySQLFactory
-from tests.support.planner_builders import a_state
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql

@@ -20,9 +20,9 @@ from raftctl.mysql.connection.certificates import read_certificate
 from raftctl.mysql.connection.errors import ConnectionLost
 from raftctl.mysql.observe.probe import observe
 from raftctl.secret import Secret
+from tests.support.builders.planner_builders import a_change, a_state
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember, Writers, start_members
 from tests.support.mysqld import MySQLFactory
-from tests.support.planner_builders import a_change, a_state
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql

@@ -21,8 +21,8 @@ from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import violations
 from raftctl.mysql.server_config import member_settings, render
 from raftctl.secret import Secret
+from tests.support.builders.requirement_cases import CASES, violated
 from tests.support.mysqld import MySQLFactory, RunningMySQL
-from tests.support.requirement_cases import CASES, violated
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql

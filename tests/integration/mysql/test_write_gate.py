@@ -17,10 +17,10 @@ from raftctl.mysql.group import plugin
 from raftctl.mysql.replication import existing_setup, semisync
 from raftctl.mysql.write_gate import WriteGate
 from raftctl.secret import Secret
-from tests.support.frozen_thread import frozen
+from tests.support.faults.frozen_thread import frozen
+from tests.support.faults.root_job import RootJob
 from tests.support.mysql_members import PASSWORD, MySQLMember, executed, start_members
 from tests.support.mysqld import MySQLFactory
-from tests.support.root_job import RootJob
 from tests.support.waiting import wait_until
 
 READ_ONLY = 1290

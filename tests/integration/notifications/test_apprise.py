@@ -27,9 +27,9 @@ from raftctl.inventory.load import load_inventory
 from raftctl.member_files.notify import load_receivers
 from raftctl.notifications import model
 from raftctl.secret import Secret
-from tests.support.api_server import AUTHORITY, NOW, write_pair
+from tests.support.builders.api_server import AUTHORITY, NOW, write_pair
 from tests.support.program import run_program
-from tests.support.receivers import TOKEN, a_mail_sink, a_webhook
+from tests.support.programs.receivers import TOKEN, a_mail_sink, a_webhook
 
 MESSAGE = model.trial("orders", "db1", 0)
 

@@ -8,8 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.api_server import AUTHORITY
-from tests.support.haproxy import haproxy_command, missing
+from tests.support.builders.api_server import AUTHORITY
+from tests.support.programs.haproxy import haproxy_command, missing
 
 PLAYBOOK = Path(__file__).resolve().parents[3] / "playbooks" / "haproxy.yml"
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.raft_cluster import RaftCluster
+from tests.support.raft.raft_cluster import RaftCluster
 
 ClusterFactory = Callable[..., RaftCluster]
 

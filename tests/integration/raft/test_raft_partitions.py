@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftctl.sandbox.network import NamespaceNetwork, cuts, free_subnet
-from tests.support.raft_cluster import RaftCluster, RaftMember
+from tests.support.raft.raft_cluster import RaftCluster, RaftMember
 from tests.support.waiting import wait_until
 
 pytestmark = [

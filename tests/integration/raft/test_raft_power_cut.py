@@ -17,9 +17,9 @@ from raftctl.consensus.types import EntryKind
 from raftctl.errors import CorruptLogError
 from raftctl.raftnode.wal import FILE_NAME
 from raftctl.raftnode.wal_records import read_log
-from tests.support.power import PoweredDisk, try_disk, unavailable
-from tests.support.raft_cluster import RaftCluster
-from tests.support.raft_writer import Writer
+from tests.support.faults.power import PoweredDisk, try_disk, unavailable
+from tests.support.raft.raft_cluster import RaftCluster
+from tests.support.raft.raft_writer import Writer
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.skipif(bool(unavailable()), reason=unavailable())]
@@ -119,7 +119,7 @@ def test_without_fdatasync_the_same_cut_loses_writes(powered_cluster: Start) -> 
 
     The logs are read without starting a node, because a node refuses to start if its log has a hole.
     """
-    cluster = powered_cluster(program="tests.support.raft_process_without_sync")
+    cluster = powered_cluster(program="tests.support.raft.raft_process_without_sync")
     cluster.write_until_cut(random.Random(1), least=100)
     cluster.replug_disks()
     on_disk = [cluster.values_on_disk(name) for name in cluster.raft.members]

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 
-from tests.support.raft_cluster import ROOT, RaftCluster
+from tests.support.raft.raft_cluster import ROOT, RaftCluster
 from tests.support.waiting import wait_until
 
 ClusterFactory = Callable[..., RaftCluster]
@@ -93,7 +93,7 @@ def test_a_second_process_on_the_same_directory_is_refused(raft_cluster: Cluster
     cluster.propose("before")
     member = cluster["n1"]
     done = subprocess.run(
-        [sys.executable, "-m", "tests.support.raft_process", str(member.config_file)],
+        [sys.executable, "-m", "tests.support.raft.raft_process", str(member.config_file)],
         cwd=ROOT,
         capture_output=True,
         text=True,

@@ -15,8 +15,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.raft_cluster import RaftCluster, RaftMember
-from tests.support.raft_writer import Writer
+from tests.support.raft.raft_cluster import RaftCluster, RaftMember
+from tests.support.raft.raft_writer import Writer
 
 ClusterFactory = Callable[..., RaftCluster]
 SECONDS = float(os.environ.get("RAFTCTL_TORTURE_SECONDS", "15"))

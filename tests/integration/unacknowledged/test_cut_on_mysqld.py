@@ -17,7 +17,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.files import ServerFiles, server_files
 from raftctl.mysql.observe.probe import parse_owned
 from raftctl.sandbox.distribution import MySQLDistribution
-from tests.support.binlog_files import held
+from tests.support.builders.binlog_files import held
 from tests.support.mysql_members import (
     DEADLINE_S,
     MySQLMember,

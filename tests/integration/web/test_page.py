@@ -13,13 +13,13 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import HistoryEntry, Pause
 from raftctl.planner.explanation import Explanation
-from tests.support.chromium import chromium
-from tests.support.fake_controllers import fake_cluster, make_credentials
-from tests.support.member_facts import healthy, replace, with_mysql, with_mysql_state, with_state
+from tests.support.builders.fake_controllers import fake_cluster, make_credentials
+from tests.support.builders.member_facts import healthy, replace, with_mysql, with_mysql_state, with_state
 from tests.support.program import run_program
-from tests.support.sshd import sshd
+from tests.support.programs.chromium import chromium
+from tests.support.programs.sshd import sshd
+from tests.support.programs.web import start_web
 from tests.support.waiting import wait_until
-from tests.support.web import start_web
 
 MARKUP = '</script><img src=x onerror="window.ran=1"><b id="injected">' + "x" * 200
 

@@ -31,7 +31,7 @@ from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide, membership_rules
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     HEALTHY,
     UUIDS,
     a_channel,

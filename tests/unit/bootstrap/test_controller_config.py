@@ -9,7 +9,7 @@ import pytest
 from raftctl.errors import UsageError
 from raftctl.member_files import config as c
 from raftctl.secret import Secret
-from tests.support.bootstrap_builders import configuration
+from tests.support.builders.bootstrap_builders import configuration
 
 SECRETS = c.Secrets(cluster_id="abc", mysql_key=Secret("hunter2"))
 

@@ -19,8 +19,8 @@ from raftctl.member_files.config import Secrets, dump_secrets
 from raftctl.operations import force_members
 from raftctl.planner.forced import SurvivorProbe
 from raftctl.secret import Secret, fingerprint
-from tests.support.bootstrap_builders import configuration
-from tests.support.member_facts import healthy
+from tests.support.builders.bootstrap_builders import configuration
+from tests.support.builders.member_facts import healthy
 
 STATE = ClusterState(phase=Phase.STEADY)
 CLUSTER = parse_inventory(b"orders: {vars: {raftctl: }, hosts: {db1: {}, db2: {}, db3: {}}}").cluster()

@@ -18,7 +18,7 @@ from raftctl.member_files.config import Secrets
 from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.mysql.server_config import PLUGINS
 from raftctl.secret import Secret
-from tests.support.bootstrap_builders import a_mysql_facts
+from tests.support.builders.bootstrap_builders import a_mysql_facts
 
 NAME = "8a94f357-aab4-11f0-9a3c-02fc00000001"
 CLUSTER = parse_inventory(b"""

@@ -12,8 +12,8 @@ from raftctl.controller.watchers.errant import ErrantRepairWatch, proof_mark
 from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.observe.server_facts import ReplicationChannel, bare_facts
-from tests.support.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
-from tests.support.watched_mysqld import a_mysqld
+from tests.support.builders.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
+from tests.support.builders.watched_mysqld import a_mysqld
 
 
 def server(letter, executed, *, follows="", purged="", read_only="ON"):

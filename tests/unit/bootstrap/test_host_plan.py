@@ -16,7 +16,7 @@ from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files import config as c
-from tests.support.bootstrap_builders import a_mysql_facts
+from tests.support.builders.bootstrap_builders import a_mysql_facts
 
 NOW = dt.datetime.now(dt.UTC)
 

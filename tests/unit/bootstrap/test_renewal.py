@@ -12,7 +12,7 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, bundle, create_authority, issue_node, uid_in
 from raftctl.errors import RefusedError
 from raftctl.inventory.model import ClusterInventory
-from tests.support.bootstrap_builders import configuration
+from tests.support.builders.bootstrap_builders import configuration
 
 NOW = dt.datetime.now(dt.UTC)
 YEARS = dt.timedelta(days=365)

@@ -13,7 +13,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Pause
 from raftctl.errors import RaftctlError
 from raftctl.runner.steps import Runner
-from tests.support.member_facts import cut_off, healthy, with_mysql_state, with_state
+from tests.support.builders.member_facts import cut_off, healthy, with_mysql_state, with_state
 
 
 class Hosts:

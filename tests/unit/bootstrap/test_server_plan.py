@@ -15,7 +15,7 @@ from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
 from raftctl.mysql.replication.existing_setup import FORMER_PLUGINS, RunState
 from raftctl.mysql.server_config import PLUGINS, member_settings
-from tests.support.bootstrap_builders import configuration
+from tests.support.builders.bootstrap_builders import configuration
 
 CLUSTER = parse_inventory(b"""
 orders:

@@ -12,7 +12,7 @@ from raftctl.bootstrap import server_change, undo
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.mysql.connection.errors import LockWaitTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.replication import existing_setup
-from tests.support.planner_builders import UUIDS, gtids
+from tests.support.builders.planner_builders import UUIDS, gtids
 
 OLD, NEW = frozenset(existing_setup.FORMER_PLUGINS), frozenset(existing_setup.CURRENT_NAMES.values())
 SWITCH = existing_setup.SOURCE_SWITCH

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fake_controllers import Credentials, FakeCluster, fake_cluster, make_credentials
+from tests.support.builders.fake_controllers import Credentials, FakeCluster, fake_cluster, make_credentials
 from tests.support.program import run_program
 
 Raftctl = Callable[..., subprocess.CompletedProcess[str]]

@@ -17,8 +17,8 @@ from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_nod
 from raftctl.client.api import ANSWER_BYTES_MAX, ApiClient, CallError, in_parallel, split_address
 from raftctl.cluster.state import Member
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
-from tests.support.fake_controllers import FakeCluster
-from tests.support.member_facts import member
+from tests.support.builders.fake_controllers import FakeCluster
+from tests.support.builders.member_facts import member
 from tests.support.waiting import wait_until
 
 

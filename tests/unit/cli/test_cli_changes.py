@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
-from tests.support.fake_controllers import FakeCluster, Reply
-from tests.support.member_facts import cluster_state, healthy, leaderless, replace, with_state
+from tests.support.builders.fake_controllers import FakeCluster, Reply
+from tests.support.builders.member_facts import cluster_state, healthy, leaderless, replace, with_state
 
 PLAN = ["stop writes on db1", "promote db2"]
 

@@ -10,7 +10,7 @@ from raftctl.cli.views.nagios import Level, Range, Topic, judge
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import Pause, Phase
 from raftctl.errors import UsageError
-from tests.support.member_facts import (
+from tests.support.builders.member_facts import (
     cluster_state,
     cut_off,
     healthy,

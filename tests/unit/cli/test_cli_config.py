@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.support.member_facts import healthy, replace, with_mysql, with_state
+from tests.support.builders.member_facts import healthy, replace, with_mysql, with_state
 
 DISK = healthy()
 SETTINGS = DISK["db1"].state.settings

@@ -21,7 +21,7 @@ from raftctl.cli.options import CommandLineError
 from raftctl.cli.views import advised, render
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.base import CommandResult
-from tests.support.member_facts import healthy, leaderless
+from tests.support.builders.member_facts import healthy, leaderless
 
 PACKAGE = Path(advised.__file__).parents[2]
 SELECTION = {"inventory": "my  hosts/it's.yaml", "cluster": "orders"}

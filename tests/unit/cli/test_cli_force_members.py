@@ -19,7 +19,7 @@ from raftctl.member_files.forced_log import LogEnd
 from raftctl.operations import force_members
 from raftctl.planner.forced import SurvivorProbe
 from raftctl.runner.steps import operation
-from tests.support.member_facts import cluster_state, gtids, healthy, replace, replica_mysqld
+from tests.support.builders.member_facts import cluster_state, gtids, healthy, replace, replica_mysqld
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
 FACTS = replace(healthy()["db2"], connected=())

@@ -11,7 +11,7 @@ from rich.console import Console
 from raftctl.cli.commands.history import draw
 from raftctl.cluster.state import HistoryEntry
 from raftctl.status.history import timed
-from tests.support.member_facts import replace
+from tests.support.builders.member_facts import replace
 
 BEGAN = 1_700_000_000_000
 

@@ -19,9 +19,9 @@ from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.operations import newcomer
 from raftctl.operations.requests import MemberRequest
 from raftctl.runner.steps import operation
-from tests.support.bootstrap_builders import a_mysql_facts
-from tests.support.fake_controllers import FakeCluster, Reply
-from tests.support.member_facts import gtids, healthy, primary_mysqld, replace
+from tests.support.builders.bootstrap_builders import a_mysql_facts
+from tests.support.builders.fake_controllers import FakeCluster, Reply
+from tests.support.builders.member_facts import gtids, healthy, primary_mysqld, replace
 
 PLAN = ["db3 leaves the sync set", "db3's data is replaced"]
 

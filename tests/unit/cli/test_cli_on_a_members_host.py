@@ -15,8 +15,8 @@ from raftctl.client import lookup
 from raftctl.errors import UsageError
 from raftctl.member_files import config as controller
 from raftctl.web.board import Board
-from tests.support.fake_controllers import FakeCluster
-from tests.support.member_facts import healthy
+from tests.support.builders.fake_controllers import FakeCluster
+from tests.support.builders.member_facts import healthy
 from tests.support.waiting import wait_until
 
 

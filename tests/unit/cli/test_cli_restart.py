@@ -21,8 +21,8 @@ from raftctl.cluster.state import Drain
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.operations import restart as operation
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
-from tests.support.fake_controllers import FakeCluster
-from tests.support.member_facts import cluster_state, healthy, replace, status_of
+from tests.support.builders.fake_controllers import FakeCluster
+from tests.support.builders.member_facts import cluster_state, healthy, replace, status_of
 
 
 class Model:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fake_controllers import FakeCluster
-from tests.support.member_facts import cluster_state, healthy, replace
+from tests.support.builders.fake_controllers import FakeCluster
+from tests.support.builders.member_facts import cluster_state, healthy, replace
 
 
 def files(orders: FakeCluster) -> dict[Path, bytes]:

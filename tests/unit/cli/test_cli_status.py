@@ -18,7 +18,7 @@ from typer.testing import CliRunner
 from raftctl.cli.main import app
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import ReceiverState
-from tests.support.member_facts import (
+from tests.support.builders.member_facts import (
     cluster_state,
     healthy,
     healthy_group,

@@ -15,7 +15,7 @@ from raftctl.cluster.state import HistoryEntry
 from raftctl.planner.explanation import Explanation
 from raftctl.web import board, watch
 from raftctl.web.server import CONNECTIONS_MAX, Server
-from tests.support.member_facts import healthy
+from tests.support.builders.member_facts import healthy
 from tests.support.waiting import wait_until
 
 SECRET = "the name of a cluster"

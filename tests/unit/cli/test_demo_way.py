@@ -18,8 +18,8 @@ from raftctl.sandbox import one_address
 from raftctl.sandbox.cluster import Sandbox
 from raftctl.sandbox.network import LOOPBACK, is_free
 from raftctl.secret import Secret
-from tests.support.haproxy import haproxy_command, missing
-from tests.support.peer_certificates import write_certificates
+from tests.support.builders.peer_certificates import write_certificates
+from tests.support.programs.haproxy import haproxy_command, missing
 from tests.support.waiting import wait_until
 
 LOGIN = demo.Login("app", Secret("secret"), "app")

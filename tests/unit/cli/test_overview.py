@@ -14,8 +14,8 @@ from raftctl.client.cluster import Cluster, open_cluster, status_of_all
 from raftctl.client.selection import Via
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.status.model import ClusterStatus, Health
-from tests.support.fake_controllers import FakeCluster
-from tests.support.member_facts import cut_off, healthy, leaderless, status_of, with_mysql_state, with_state
+from tests.support.builders.fake_controllers import FakeCluster
+from tests.support.builders.member_facts import cut_off, healthy, leaderless, status_of, with_mysql_state, with_state
 from tests.support.waiting import wait_until
 
 SECONDS = 60.0

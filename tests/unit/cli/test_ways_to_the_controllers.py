@@ -17,8 +17,8 @@ from raftctl.client.selection import Via
 from raftctl.cluster.state import HistoryEntry, Member
 from raftctl.errors import HostError, UsageError
 from raftctl.inventory.load import load_inventory
-from tests.support.fake_controllers import FakeCluster
-from tests.support.member_facts import healthy
+from tests.support.builders.fake_controllers import FakeCluster
+from tests.support.builders.member_facts import healthy
 
 ENTRY = HistoryEntry(index=7, at_ms=0, kind="promote", epoch=1, by="raftctl")
 

@@ -9,7 +9,7 @@ from typer.main import get_command
 from raftctl.cli.main import app
 from raftctl.status.advice import AWAY, FAILING, HELD, IDLE, advice
 from raftctl.status.model import Issue, IssueCode
-from tests.support.member_facts import healthy, leaderless, status_of
+from tests.support.builders.member_facts import healthy, leaderless, status_of
 
 
 def test_each_issue_has_advice():

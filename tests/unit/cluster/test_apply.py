@@ -8,7 +8,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, MemberRole, Phase, ServerCertificate, Settings
-from tests.support.apply_builders import (
+from tests.support.builders.apply_builders import (
     AVAILABLE,
     FAILOVER,
     PROMOTING,
@@ -17,7 +17,7 @@ from tests.support.apply_builders import (
     a_forced_membership,
     rejection,
 )
-from tests.support.planner_builders import a_change, a_promote, a_state, an_init, applied, gtids
+from tests.support.builders.planner_builders import a_change, a_promote, a_state, an_init, applied, gtids
 
 
 def test_init_cluster_begins_the_first_epoch() -> None:

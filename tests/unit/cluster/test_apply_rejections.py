@@ -8,7 +8,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, MemberRole, Phase, ServerCertificate, Settings
-from tests.support.apply_builders import (
+from tests.support.builders.apply_builders import (
     FAILOVER,
     PROMOTING,
     STEADY,
@@ -17,7 +17,7 @@ from tests.support.apply_builders import (
     a_shrink,
     rejection,
 )
-from tests.support.planner_builders import a_change, a_member, a_promote, a_state, an_init, applied, gtids
+from tests.support.builders.planner_builders import a_change, a_member, a_promote, a_state, an_init, applied, gtids
 
 WITNESSED = a_state(members=[a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)])
 LOCKED = a_state(locked=("db3",))

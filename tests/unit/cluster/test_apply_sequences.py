@@ -9,8 +9,8 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply, assert_invariants
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, ServerCertificate, Settings
 from raftctl.cluster.timers import with_times
-from tests.support.apply_builders import a_forced_membership
-from tests.support.planner_builders import a_member, an_init, applied, gtids
+from tests.support.builders.apply_builders import a_forced_membership
+from tests.support.builders.planner_builders import a_member, an_init, applied, gtids
 
 NAMES = st.sampled_from(("db1", "db2", "db3", "db4", "w1", "db9"))
 NAME_SETS = st.lists(NAMES, unique=True, max_size=5).map(tuple)

@@ -9,7 +9,7 @@ import pytest
 
 from raftctl.cluster.authorities import are_verifiable, conflict, usable_authorities
 from raftctl.cluster.state import ServerCertificate
-from tests.support.server_certificates import generated, generated_pair, shown
+from tests.support.builders.server_certificates import generated, generated_pair, shown
 
 
 def openssl_accepts(pair, authorities, tmp_path):

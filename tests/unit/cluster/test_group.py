@@ -9,7 +9,7 @@ from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from tests.support.planner_builders import a_promote, a_state, applied, gtids
+from tests.support.builders.planner_builders import a_promote, a_state, applied, gtids
 
 STEADY = a_state(engine=Engine.GROUP, required_acks=0)
 LOST = applied(STEADY, c.BeginFailover(based_on=STEADY.version, cause=c.Cause.GROUP_LOST))

@@ -10,8 +10,8 @@ from raftctl.cluster.commands import RaiseVersion
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.raftnode.raft_node import MAX_SNAPSHOT_BYTES
-from tests.support.apply_builders import FAILOVER
-from tests.support.planner_builders import a_promote, applied
+from tests.support.builders.apply_builders import FAILOVER
+from tests.support.builders.planner_builders import a_promote, applied
 
 replace = msgspec.structs.replace
 PROMOTIONS = 45

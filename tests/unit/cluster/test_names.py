@@ -18,7 +18,7 @@ from raftctl.errors import UsageError
 from raftctl.inventory.load import parse_inventory
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request
-from tests.support.planner_builders import a_member, a_report, a_state, a_view
+from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view
 
 LONGEST = ".".join(["a" * 63] * 3 + ["b" * 61])
 NAMES = ["db1.prod.example.com", "DB1.Example.COM", "192.0.2.11", "2001:db8::11", "a" * 60 + ".com", LONGEST]

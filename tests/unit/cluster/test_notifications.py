@@ -13,7 +13,7 @@ from raftctl.notifications.model import Bookmark, Message, ToldIssue
 from raftctl.notifications.occurrences import events_after
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.status.model import Issue, IssueCode
-from tests.support import member_facts as f
+from tests.support.builders import member_facts as f
 
 replace = msgspec.structs.replace
 T0_MS = 1_800_000_000_000

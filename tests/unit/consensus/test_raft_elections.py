@@ -18,7 +18,7 @@ from raftctl.consensus.types import (
     Role,
     TimeoutNow,
 )
-from tests.support.raft_node import NodeUnderTest, append, ask_vote, log_of
+from tests.support.raft.raft_node import NodeUnderTest, append, ask_vote, log_of
 
 FIVE = ("a", "b", "c", "d", "e")
 

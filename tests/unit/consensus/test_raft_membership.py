@@ -17,7 +17,7 @@ from raftctl.consensus.types import (
     Role,
     Snapshot,
 )
-from tests.support.raft_node import NodeUnderTest, acknowledge, append, ask_vote, log_of
+from tests.support.raft.raft_node import NodeUnderTest, acknowledge, append, ask_vote, log_of
 
 ABC = ("a", "b", "c")
 

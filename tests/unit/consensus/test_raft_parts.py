@@ -14,7 +14,7 @@ from raftctl.consensus.log import RaftLog
 from raftctl.consensus.membership import Membership, majority
 from raftctl.consensus.outbox import Outbox
 from raftctl.consensus.types import Entry, EntryKind, RequestVoteReply
-from tests.support.raft_node import log_of
+from tests.support.raft.raft_node import log_of
 
 # --- quorums --------------------------------------------------------------------------------------
 

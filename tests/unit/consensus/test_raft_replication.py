@@ -10,7 +10,7 @@ import pytest
 
 from raftctl.consensus.progress import MAX_IN_FLIGHT
 from raftctl.consensus.types import AppendEntries, EntryKind, EventKind, NotLeader, Role
-from tests.support.raft_node import NodeUnderTest, acknowledge, append, ask_vote, log_of
+from tests.support.raft.raft_node import NodeUnderTest, acknowledge, append, ask_vote, log_of
 
 
 def leader(**settings: object) -> NodeUnderTest:

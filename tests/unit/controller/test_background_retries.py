@@ -14,8 +14,8 @@ from raftctl.controller.watchers.errant import SEARCH_SECONDS, ErrantRepairWatch
 from raftctl.controller.watchers.scheduled_events import RETRY_SECONDS_MAX, ScheduledEventsWatch
 from raftctl.mysql.binlog.row_changes import Proof
 from raftctl.mysql.connection.errors import AccessDenied
-from tests.support.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
-from tests.support.watched_mysqld import a_mysqld
+from tests.support.builders.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
+from tests.support.builders.watched_mysqld import a_mysqld
 
 
 def a_context(directory: Path) -> Any:

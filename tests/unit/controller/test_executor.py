@@ -25,7 +25,7 @@ from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.replication import clone
 from raftctl.planner.local import actions as do
 from raftctl.secret import Secret
-from tests.support.planner_builders import a_change, a_state
+from tests.support.builders.planner_builders import a_change, a_state
 
 EPOCH = a_change(Phase.FAILOVER, engine=Engine.GROUP, epoch=2)
 NEXT = a_change(Phase.FAILOVER, engine=Engine.GROUP, epoch=3)

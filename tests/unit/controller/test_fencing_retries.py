@@ -27,7 +27,7 @@ from raftctl.planner.lease import Lease
 from raftctl.planner.local.actions import EnableWrites
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.secret import Secret
-from tests.support.planner_builders import a_source, a_state
+from tests.support.builders.planner_builders import a_source, a_state
 
 
 class Stubborn(SupervisorServices):

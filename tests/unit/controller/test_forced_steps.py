@@ -21,7 +21,7 @@ from raftctl.member_files import config as c
 from raftctl.member_files import incarnation
 from raftctl.member_files.forced_log import LogEnd, become_sole_voter, join_with_empty_log, log_end, logged_state
 from raftctl.raftnode.wal import LogInUseError, Wal
-from tests.support.planner_builders import an_init
+from tests.support.builders.planner_builders import an_init
 from tests.support.syncs import recorded_syncs
 
 IDENTITY = {"cluster_id": "c1", "node_id": "db1"}

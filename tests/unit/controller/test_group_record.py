@@ -20,7 +20,7 @@ from raftctl.planner.group.record import Entry, Foreign, GroupRecord, bootstrapp
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.stalls import CLOSED_SECONDS
-from tests.support.planner_builders import a_report, a_source, a_state
+from tests.support.builders.planner_builders import a_report, a_source, a_state
 from tests.unit.planner.group.test_group_habits import ALONE, CLOSED, PAUSED, STATE, Controller, a_group, seen_in
 
 RECORD = GroupRecord("one", 100, 200, Entry.JOIN, Foreign("uuid", 200, ""), whole_in="")

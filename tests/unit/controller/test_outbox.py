@@ -10,7 +10,7 @@ from raftctl.controller.notifications import receivers
 from raftctl.controller.notifications.receivers import Receiver, receivers_of
 from raftctl.inventory.notify_settings import Receivers
 from raftctl.notifications.model import Bookmark, Message, trial
-from tests.support.hook_programs import a_program, hooks_of, lines_of
+from tests.support.programs.hook_programs import a_program, hooks_of, lines_of
 
 FIRST, SECOND, THIRD = (trial("orders", "db1", ms) for ms in range(3))
 MARKS = [Bookmark(index=number, serial=number, at_ms=0) for number in range(2)]

@@ -24,8 +24,8 @@ from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.errors import MySQLError
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.untrusted_files import UnexpectedFile
-from tests.support import binlog_files as made
-from tests.support.member_facts import cluster_state
+from tests.support.builders import binlog_files as made
+from tests.support.builders.member_facts import cluster_state
 from tests.support.waiting import until
 
 A = "aaaaaaaa-0000-0000-0000-000000000001"

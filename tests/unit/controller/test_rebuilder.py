@@ -24,7 +24,7 @@ from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
-from tests.support.planner_builders import a_change, a_replica, a_state, gtids
+from tests.support.builders.planner_builders import a_change, a_replica, a_state, gtids
 from tests.unit.controller.test_fencing_retries import reconciler_of
 
 

@@ -15,8 +15,8 @@ from raftctl.controller.mysqld import group_actions
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.planner.group.record import GroupRecord
-from tests.support import binlog_files as made
-from tests.support.planner_builders import a_state, gtids
+from tests.support.builders import binlog_files as made
+from tests.support.builders.planner_builders import a_state, gtids
 from tests.unit.controller.test_rebuilder import rebuild
 
 STATE = a_state(engine=Engine.GROUP)

@@ -16,7 +16,7 @@ from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.format1_cluster import retire_sandbox
 from raftctl.migrations.format1_files import migrate_credentials
 from raftctl.migrations.run import bootstrap
-from tests.support.format1_members import migrate_members
+from tests.support.builders.format1_members import migrate_members
 
 NAMES = ("db1", "db2", "w1")
 

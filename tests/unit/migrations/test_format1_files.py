@@ -23,7 +23,7 @@ from raftctl.member_files import config
 from raftctl.migrations.format1_files import migrate_credentials
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import Recovered, read_log
-from tests.support.format1_members import migrate_members
+from tests.support.builders.format1_members import migrate_members
 
 NAMES = ("db1", "db2", "w1")
 

@@ -19,10 +19,17 @@ from raftctl.monitoring.grafana import dashboard
 from raftctl.monitoring.prometheus import rules
 from raftctl.status.history import Failover
 from raftctl.status.model import IssueCode
-from tests.support.api_server import OPERATOR, asking, serving
-from tests.support.lone_leader import lone_leader
-from tests.support.member_facts import cut_off, healthy, healthy_group, primary_mysqld, with_mysql_state, with_state
-from tests.support.scrapes import sample_of, series_of
+from tests.support.builders.api_server import OPERATOR, asking, serving
+from tests.support.builders.lone_leader import lone_leader
+from tests.support.builders.member_facts import (
+    cut_off,
+    healthy,
+    healthy_group,
+    primary_mysqld,
+    with_mysql_state,
+    with_state,
+)
+from tests.support.builders.scrapes import sample_of, series_of
 
 
 def values(sample):

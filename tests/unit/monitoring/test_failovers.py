@@ -9,7 +9,7 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.state import Engine, HistoryEntry
 from raftctl.controller.api.metrics import FailoverCounter, Failovers
 from raftctl.status.history import Failover, failovers_in
-from tests.support.member_facts import cluster_state
+from tests.support.builders.member_facts import cluster_state
 
 
 def history(*lines: str) -> list[HistoryEntry]:

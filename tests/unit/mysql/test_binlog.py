@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION, EventType, Reader
 from raftctl.mysql.binlog.reader import MAGIC, BinlogError, Transaction, Unreadable, can_be_rolled_back, open_binlog
-from tests.support import binlog_files as made
+from tests.support.builders import binlog_files as made
 
 A = "aaaaaaaa-0000-0000-0000-000000000001"
 B = "bbbbbbbb-0000-0000-0000-000000000002"

@@ -10,7 +10,7 @@ from raftctl.cluster.state import Engine
 from raftctl.mysql.observe.running_facts import IDEMPOTENT, OtherEngines
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker
 from raftctl.mysql.requirements.table import NOTICED, UNFIT, requirements
-from tests.support.planner_builders import a_channel, a_replica, a_source
+from tests.support.builders.planner_builders import a_channel, a_replica, a_source
 
 FILTER = "replicate_ignore_db = app"
 FILTERED = ReplicationOptions(filters=(FILTER,))

@@ -11,7 +11,7 @@ from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.observe.server_facts import Plugin, UserTables
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import requirements, violations
-from tests.support.requirement_cases import CASES, GTIDS, Case, a_server, violated
+from tests.support.builders.requirement_cases import CASES, GTIDS, Case, a_server, violated
 
 
 def names(server: Server, *others: Server, are_all: bool = True) -> list[str]:

@@ -14,7 +14,7 @@ from raftctl.mysql.binlog.reader import MAGIC, BinlogError
 from raftctl.mysql.binlog.saved import newest, save_transactions, saved_in
 from raftctl.mysql.binlog.unacknowledged import last_binlog, plan_cut, save
 from raftctl.mysql.observe.files import ServerFiles
-from tests.support import binlog_files as made
+from tests.support.builders import binlog_files as made
 
 A, B = "aaaaaaaa-0000-0000-0000-000000000000", "bbbbbbbb-0000-0000-0000-000000000000"
 

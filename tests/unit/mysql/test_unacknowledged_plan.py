@@ -17,7 +17,7 @@ from raftctl.errors import HostError
 from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.binlog.unacknowledged import Cut, NotCut, NotCutReason
 from raftctl.mysql.observe.files import ServerFiles
-from tests.support import binlog_files as made
+from tests.support.builders import binlog_files as made
 
 A = "aaaaaaaa-0000-0000-0000-000000000001"
 B = "bbbbbbbb-0000-0000-0000-000000000002"

@@ -11,7 +11,7 @@ from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import unfit
-from tests.support.planner_builders import UUIDS, a_change, a_replica, a_report, a_state, a_view
+from tests.support.builders.planner_builders import UUIDS, a_change, a_replica, a_report, a_state, a_view
 
 SAID = "MY-011971: Page log sequence number is in the future"
 

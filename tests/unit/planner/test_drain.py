@@ -23,9 +23,9 @@ from raftctl.planner.semi_sync.explain import explain_losses
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, describe
-from tests.support.instant_log import InstantLog
-from tests.support.leader_views import WITNESSED, fenced, reasons
-from tests.support.planner_builders import (
+from tests.support.builders.instant_log import InstantLog
+from tests.support.builders.leader_views import WITNESSED, fenced, reasons
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_context,

@@ -12,7 +12,7 @@ from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase, Settin
 from raftctl.planner.explanation import Explanation
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.explain import explain_loss
-from tests.support.planner_builders import a_change, a_member, a_replica, a_report, a_state, a_view
+from tests.support.builders.planner_builders import a_change, a_member, a_replica, a_report, a_state, a_view
 
 
 def explained(state: ClusterState, lost: str, *, leader: str = "db2", **view: Any) -> Explanation:

@@ -12,7 +12,7 @@ from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_force
-from tests.support.member_facts import cluster_state, facts, gtids, member, primary_mysqld, replica_mysqld
+from tests.support.builders.member_facts import cluster_state, facts, gtids, member, primary_mysqld, replica_mysqld
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
 MEMBERS = {name: member(name) for name in ("db1", "db2", "db3")}

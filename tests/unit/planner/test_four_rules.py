@@ -15,7 +15,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.rehearsal import repair
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.switchover import request_switchover
-from tests.support.planner_builders import a_change, a_replica, a_report, a_state, a_view, applied, gtids
+from tests.support.builders.planner_builders import a_change, a_replica, a_report, a_state, a_view, applied, gtids
 
 STEADY, FAILOVER = a_state(), a_change(Phase.FAILOVER)
 FIREWALL = {"db2": PathFailure(2003, "no answer", lasts=True)}

@@ -15,7 +15,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import next_leaders
-from tests.support.planner_builders import a_change, a_replica, a_report, a_state, a_view
+from tests.support.builders.planner_builders import a_change, a_replica, a_report, a_state, a_view
 
 replace = msgspec.structs.replace
 STOPPED = a_replica(channel=None)

@@ -12,7 +12,7 @@ from raftctl.planner.high_water import Held, HighWater, committed, would_lose
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import consider_failover
-from tests.support.planner_builders import a_promote, a_report, a_source, a_state, a_view, applied, gtids
+from tests.support.builders.planner_builders import a_promote, a_report, a_source, a_state, a_view, applied, gtids
 
 
 def cancelled(state):

@@ -10,7 +10,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import PREPARE_FAILING_SECONDS, PREPARE_SECONDS, request_switchover
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import (
+from tests.support.builders.leader_views import (
     FOLLOWING,
     HEALTHY,
     LONG,
@@ -23,7 +23,7 @@ from tests.support.leader_views import (
     reasons,
     returning,
 )
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_channel,
     a_replica,
     a_report,

@@ -21,7 +21,7 @@ from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext
 from raftctl.planner.semi_sync.local import decide_local
 from tests.simulation.cluster.mysqld import Mysqld, Transaction
-from tests.support.planner_builders import a_change, a_state
+from tests.support.builders.planner_builders import a_change, a_state
 
 STEPS_MAX = 30
 

@@ -9,8 +9,8 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.planner.lease import Lease
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
-from tests.support.leader_views import WITNESSED
-from tests.support.planner_builders import a_channel, a_replica, a_report, a_state, a_view
+from tests.support.builders.leader_views import WITNESSED
+from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view
 
 
 def test_no_lease_before_the_first_grant() -> None:

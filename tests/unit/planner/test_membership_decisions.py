@@ -20,7 +20,7 @@ from raftctl.planner.semi_sync import membership_rules as rules
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,
     a_channel,

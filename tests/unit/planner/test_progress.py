@@ -12,7 +12,7 @@ from raftctl.planner.local.stalls import Sessions, StallJudge, WriteTest
 from raftctl.planner.semi_sync import membership_rules
 from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.planner.semi_sync.sync_set import maintain
-from tests.support.planner_builders import UUIDS, a_channel, a_replica, a_report, a_source, a_state, a_view
+from tests.support.builders.planner_builders import UUIDS, a_channel, a_replica, a_report, a_source, a_state, a_view
 
 WORKS, HANGS = WriteTest(), WriteTest(hangs_since=1.0)
 SLOW, COMMITTING = Sessions(slow=3), Sessions(slow=3, committing=3, tests=1, hanging_tests=1)

@@ -10,7 +10,16 @@ from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.state import Phase
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, decide, reconsider_target
-from tests.support.planner_builders import a_channel, a_replica, a_report, a_source, a_state, a_view, applied, gtids
+from tests.support.builders.planner_builders import (
+    a_channel,
+    a_replica,
+    a_report,
+    a_source,
+    a_state,
+    a_view,
+    applied,
+    gtids,
+)
 
 # db2 is promoted. db3 lags, so only db1, the old primary, could take over.
 PROMOTING = a_state(

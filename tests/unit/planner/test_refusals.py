@@ -14,7 +14,7 @@ from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_failover
 from raftctl.planner.timers import refuse_change
-from tests.support.leader_views import (
+from tests.support.builders.leader_views import (
     ADMITTED,
     AGAIN,
     ASYNC,
@@ -32,7 +32,7 @@ from tests.support.leader_views import (
     reasons,
     silent_but_heard,
 )
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_replica,

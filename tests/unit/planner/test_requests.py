@@ -20,7 +20,7 @@ from raftctl.cluster.state import ClusterState, Member
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import NOTHING_TO_DO, RequestPlan, plan_request
 from raftctl.planner.view import ClusterView
-from tests.support.planner_builders import a_member, a_state, a_view
+from tests.support.builders.planner_builders import a_member, a_state, a_view
 
 STEADY = a_state()
 NEW: Member = msgspec.structs.replace(a_member("db4"), uid="f00d")

@@ -9,7 +9,7 @@ from raftctl.cluster.facts import Fitness, Shared
 from raftctl.cluster.state import MemberRole
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync import membership_rules
-from tests.support.planner_builders import a_member, a_report, a_state, a_view
+from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view
 
 FILTER = "replicate_ignore_db = scratch"
 PLAIN, FILTERED = Fitness(shared=Shared("8.4.2", ())), Fitness(shared=Shared("8.4.2", (FILTER,)))

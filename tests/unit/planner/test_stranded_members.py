@@ -19,8 +19,8 @@ from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.sync_set import BLOCKED_SECONDS, GONE_SECONDS
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import LONG
-from tests.support.planner_builders import (
+from tests.support.builders.leader_views import LONG
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_context,

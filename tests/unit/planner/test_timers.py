@@ -16,8 +16,8 @@ from raftctl.controller.watchdog.protocol import Renewal
 from raftctl.controller.watchdog.watchdog import Watch
 from raftctl.planner.lease import Lease
 from raftctl.planner.semi_sync.failover import lease_is_over
-from tests.support.instant_log import InstantLog as Log
-from tests.support.planner_builders import a_change, a_state
+from tests.support.builders.instant_log import InstantLog as Log
+from tests.support.builders.planner_builders import a_change, a_state
 
 replace = msgspec.structs.replace
 

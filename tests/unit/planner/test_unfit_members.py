@@ -17,7 +17,7 @@ from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import advance_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import (
+from tests.support.builders.leader_views import (
     ADMITTED,
     FAILOVER,
     FOLLOWING,
@@ -29,7 +29,7 @@ from tests.support.leader_views import (
     ask,
     reasons,
 )
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_channel,
     a_context,
     a_member,

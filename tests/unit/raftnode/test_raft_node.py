@@ -37,8 +37,8 @@ from raftctl.raftnode.wal_records import Recovered
 from raftctl.raftnode.wal_writer import EXIT_BROKEN
 from raftctl.raftnode.wire import AppMessage
 from raftctl.sandbox.network import free_ports
-from tests.support.peer_certificates import tls_of
-from tests.support.raft_cluster import ROOT
+from tests.support.builders.peer_certificates import tls_of
+from tests.support.raft.raft_cluster import ROOT
 from tests.support.waiting import until
 
 

@@ -36,8 +36,8 @@ from raftctl.raftnode.wire import (
 )
 from raftctl.sandbox.network import free_ports
 from raftctl.tls import Subject, peer_subject
-from tests.support.peer_certificates import new_authority, the_authority, tls_of, write_certificates
-from tests.support.raft_cluster import ROOT
+from tests.support.builders.peer_certificates import new_authority, the_authority, tls_of, write_certificates
+from tests.support.raft.raft_cluster import ROOT
 from tests.support.waiting import until
 
 

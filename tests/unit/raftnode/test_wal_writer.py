@@ -14,7 +14,7 @@ from raftctl.consensus.membership import Membership
 from raftctl.consensus.types import Entry, EntryKind, HardState, Snapshot
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_writer import EXIT_BROKEN, WalWriter, Write, merge
-from tests.support.raft_cluster import ROOT
+from tests.support.raft.raft_cluster import ROOT
 
 
 def entries(*, first: int, count: int, term: int) -> tuple[Entry, ...]:

@@ -26,7 +26,7 @@ from raftctl.mysql.observe.serving import Serving
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS
 from raftctl.planner.local.vip import CHANGE_SECONDS, Standing, claim_of
-from tests.support.member_facts import cluster_state, healthy, healthy_group, primary_mysqld, replace
+from tests.support.builders.member_facts import cluster_state, healthy, healthy_group, primary_mysqld, replace
 
 VIP = Vip(parse_address("192.0.2.50/24"))
 OURS, LEFT_OVER = Assigned(2, VIP.address, 3), Assigned(2, ipaddress.ip_interface("192.0.2.50/32"))

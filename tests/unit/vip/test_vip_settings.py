@@ -18,7 +18,7 @@ from raftctl.cluster.state import Settings
 from raftctl.errors import UsageError
 from raftctl.inventory.load import as_written, changed_settings, parse_inventory, written_settings
 from raftctl.sandbox.layout import Shape, plan
-from tests.support.member_facts import cluster_state, healthy, replace, status_of
+from tests.support.builders.member_facts import cluster_state, healthy, replace, status_of
 
 ADDRESS = "192.0.2.50/24"
 

@@ -16,8 +16,15 @@ from raftctl.status.model import Issue, IssueCode, Outsider
 from raftctl.web.board import parts, problem_view
 from raftctl.web.summary import Writes, activity, figures, headline, topology
 from raftctl.web.watch import GAP_MS, Since, after_look, since, timeline
-from tests.support import member_facts as make
-from tests.support.member_facts import cluster_state, healthy, replace, with_mysql, with_mysql_state, with_state
+from tests.support.builders import member_facts as make
+from tests.support.builders.member_facts import (
+    cluster_state,
+    healthy,
+    replace,
+    with_mysql,
+    with_mysql_state,
+    with_state,
+)
 
 
 def status(answers, state=None):

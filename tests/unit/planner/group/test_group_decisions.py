@@ -16,7 +16,7 @@ from raftctl.planner.local.actions import Fence
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext
 from raftctl.planner.refusal import Reason
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_replica,
@@ -27,7 +27,7 @@ from tests.support.planner_builders import (
     applied,
     gtids,
 )
-from tests.support.server_certificates import generated
+from tests.support.builders.server_certificates import generated
 
 LOST = a_change(Phase.FAILOVER, engine=Engine.GROUP)
 OUTSIDE = a_replica(channel=None)

@@ -14,7 +14,7 @@ from raftctl.cluster.state import Engine, MemberRole, Phase
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_force
 from raftctl.planner.group import decide
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_change,
     a_member,
     a_replica,

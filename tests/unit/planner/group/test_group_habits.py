@@ -23,7 +23,16 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.refusal import Reason
-from tests.support.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view, gtids
+from tests.support.builders.planner_builders import (
+    a_change,
+    a_context,
+    a_replica,
+    a_report,
+    a_source,
+    a_state,
+    a_view,
+    gtids,
+)
 
 replace = msgspec.structs.replace
 STATE = a_state(engine=Engine.GROUP)

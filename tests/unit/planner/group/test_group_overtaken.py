@@ -6,7 +6,7 @@ from raftctl.cluster.commands import Cause
 from raftctl.cluster.state import Engine, Phase
 from raftctl.planner.group.memory import why_to_end
 from raftctl.planner.local.actions import ForceGroup, JoinGroup, LockAccounts
-from tests.support.planner_builders import a_change
+from tests.support.builders.planner_builders import a_change
 
 
 @pytest.mark.parametrize(

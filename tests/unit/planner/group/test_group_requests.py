@@ -20,7 +20,7 @@ from raftctl.planner.plans import LocalContext, Start, Verdict
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request
 from raftctl.planner.view import ClusterView
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_change,
     a_member,
     a_replica,

@@ -23,7 +23,7 @@ from raftctl.planner.local.pacing import (
     ReadmissionBackoff,
 )
 from raftctl.planner.semi_sync.sync_set import maintain
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_replica,

@@ -24,7 +24,7 @@ from raftctl.planner.local.errant_repair import (
 )
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.semi_sync.failover import choose
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,
     a_context,

@@ -16,7 +16,15 @@ from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Circumstances, Memory
 from raftctl.planner.local.pacing import RETRY_SECONDS, STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.stalls import HANGING_SECONDS
-from tests.support.planner_builders import a_change, a_channel, a_replica, a_semi_sync, a_source, a_state, gtids
+from tests.support.builders.planner_builders import (
+    a_change,
+    a_channel,
+    a_replica,
+    a_semi_sync,
+    a_source,
+    a_state,
+    gtids,
+)
 
 HEALTHY = Circumstances(confirmed=True, lease_valid=True)
 PROVEN = Proofs(

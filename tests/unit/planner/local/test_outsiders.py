@@ -15,7 +15,7 @@ from raftctl.planner.local.outside_acks import EXPECTED_SECONDS, OutsideAcks
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.local import decide_local
-from tests.support.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view
+from tests.support.builders.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view
 
 STATE = a_state()
 DB2 = Reader(2, "raftctl_repl_db2", "db2", "uuid-2", acknowledges=True)

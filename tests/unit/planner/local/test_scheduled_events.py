@@ -7,7 +7,7 @@ import pytest
 from raftctl.cluster.scheduled_events import EventList, EventStatus
 from raftctl.mysql.scheduled_events import parse_change
 from raftctl.planner.local.scheduled_events import came_after, lacking, may_have_run, statuses
-from tests.support.planner_builders import UUIDS, gtids
+from tests.support.builders.planner_builders import UUIDS, gtids
 
 ON, OFF = EventStatus.ENABLED, EventStatus.DISABLED
 CREATE = "CREATE DEFINER=`a`@`%` EVENT IF NOT EXISTS e ON SCHEDULE EVERY 1 DAY DO DO 1"

@@ -24,7 +24,7 @@ from raftctl.planner.local.stalls import (
     closed_primary,
     stalled_applier,
 )
-from tests.support.planner_builders import a_channel, a_replica
+from tests.support.builders.planner_builders import a_channel, a_replica
 
 UUID = "aaaaaaaa-0000-0000-0000-000000000001"
 

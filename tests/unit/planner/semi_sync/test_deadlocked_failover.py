@@ -12,8 +12,8 @@ from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_force
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
-from tests.support.leader_views import FAILOVER
-from tests.support.planner_builders import a_change, a_member, a_replica, a_report, a_view
+from tests.support.builders.leader_views import FAILOVER
+from tests.support.builders.planner_builders import a_change, a_member, a_replica, a_report, a_view
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
 TWO_AND_A_WITNESS = a_change(

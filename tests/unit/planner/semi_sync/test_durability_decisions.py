@@ -17,8 +17,8 @@ from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS, GRACE_SECONDS, maintain
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import STOPPED
-from tests.support.planner_builders import (
+from tests.support.builders.leader_views import STOPPED
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_context,

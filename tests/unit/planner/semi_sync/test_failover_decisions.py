@@ -15,7 +15,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover, lease_is_over
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.view import ClusterView, receives
-from tests.support.leader_views import (
+from tests.support.builders.leader_views import (
     AGAIN,
     ASYNC,
     FAILOVER,
@@ -27,7 +27,7 @@ from tests.support.leader_views import (
     reasons,
     silent_but_heard,
 )
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_member,

@@ -18,7 +18,7 @@ from raftctl.planner.semi_sync.leader import reconsider_target
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_failover, request_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
     a_context,

@@ -14,7 +14,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync.local import decide_local, describe, promised_epoch
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,
     a_channel,

@@ -23,8 +23,8 @@ from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import request_failover
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import LONG, STEADY, reasons
-from tests.support.planner_builders import (
+from tests.support.builders.leader_views import LONG, STEADY, reasons
+from tests.support.builders.planner_builders import (
     UUIDS,
     a_channel,
     a_context,

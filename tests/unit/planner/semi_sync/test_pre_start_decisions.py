@@ -9,7 +9,7 @@ import pytest
 from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
 from raftctl.planner.plans import Compare, Start, Wait
 from raftctl.planner.semi_sync.local import CHANGE_SECONDS, GRACE_SECONDS, decide_start
-from tests.support.member_facts import cluster_state
+from tests.support.builders.member_facts import cluster_state
 
 FAILOVER: dict[str, Any] = {"phase": Phase.FAILOVER, "epoch": 5, "primary": "", "previous_primary": "db1"}
 

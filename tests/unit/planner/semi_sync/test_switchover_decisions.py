@@ -12,14 +12,14 @@ from raftctl.planner.reports import awaits_last_writes
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import SWITCHOVER_SECONDS, request_failover, request_switchover
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import (
+from tests.support.builders.leader_views import (
     STEADY,
     SWITCHOVER,
     down,
     quiet,
     reasons,
 )
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_channel,
     a_member,
     a_replica,

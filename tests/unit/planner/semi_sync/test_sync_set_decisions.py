@@ -13,7 +13,7 @@ from raftctl.cluster.state import Phase, Settings
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView
-from tests.support.leader_views import (
+from tests.support.builders.leader_views import (
     ADMITTED,
     FOLLOWING,
     LOCKED,
@@ -23,7 +23,7 @@ from tests.support.leader_views import (
     STOPPED,
     returning,
 )
-from tests.support.planner_builders import (
+from tests.support.builders.planner_builders import (
     a_channel,
     a_replica,
     a_report,

@@ -15,7 +15,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import reconsider_target
-from tests.support.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
+from tests.support.builders.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
 
 ONE_REPLICA = a_state(sync_set=("db1", "db2"), locked=("db3",))
 MAY_BE_ALONE = msgspec.structs.replace(ONE_REPLICA, settings=Settings(durability_policy="available"))

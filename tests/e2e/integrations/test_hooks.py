@@ -1,0 +1,95 @@
+"""The hooks in each kind of change of primary."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftctl.sandbox.cluster import Target
+from raftctl.sandbox.distribution import MySQLDistribution
+from tests.support.programs.hook_programs import a_program, lines_of, until_exists
+from tests.support.stage import CALM, Stage, start_stage
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Each member's hooks write their names to a file of the member's name. `before` is `before_switchover`."""
+    return tmp_path_factory.mktemp("hooks")
+
+
+@pytest.fixture(scope="module")
+def stage(distribution: MySQLDistribution, files: Path) -> Iterator[Stage]:
+    after = a_program(files, f"echo $RAFTCTL_EVENT >> {files}/$RAFTCTL_MEMBER")
+    before = a_program(files, "exit 0", "before")
+    hooks = (f"hooks.after_promote={after}", f"hooks.after_demote={after}", f"hooks.before_switchover={before}")
+    with start_stage(settings=(*CALM, *hooks)) as made:
+        yield made
+
+
+@pytest.fixture
+def old(stage: Stage, files: Path) -> str:
+    """Return the primary, once its hook has run."""
+    primary = stage.healthy_primary()
+    wait_for_hook(files, primary, "after_promote")
+    return primary
+
+
+def wait_for_hook(files: Path, member: str, event: str) -> None:
+    wait_until(lambda: lines_of(files / member)[-1:] == [event], what=f"{event} on {member}", timeout=45)
+
+
+def assert_moved(stage: Stage, files: Path, old: str) -> None:
+    wait_for_hook(files, str(stage.wait_new_primary(old).primary), "after_promote")
+    wait_for_hook(files, old, "after_demote")
+    for member in stage.sandbox.layout.names:
+        ran = lines_of(files / member)
+        assert ran == (["after_promote", "after_demote"] * len(ran))[: len(ran)], (member, stage.story())
+
+
+def test_a_switchover_is_refused_and_then_allowed(stage: Stage, files: Path, old: str) -> None:
+    a_program(files, "echo import on $RAFTCTL_MEMBER; exit 7", "before")
+    assert stage.raftctl("switchover", "--dry-run").returncode == 0
+    refused, said = stage.raftctl("switchover", "--yes"), f"exit status 7: import on {old}"
+    assert (refused.returncode, said in " ".join(refused.stderr.split())) == (1, True), refused
+    assert [e.why for e in stage.history() if e.why.startswith("before_")] == [f"before_switchover: {said}"]
+    assert stage.status().primary == old
+    a_program(files, "exit 0", "before")
+    stage.switch_over()
+    assert_moved(stage, files, old)
+
+
+def test_a_cancelled_request_and_a_failover_do_not_wait_for_the_hook(stage: Stage, files: Path, old: str) -> None:
+    a_program(files, f"touch {files}/began; {until_exists(files / 'go')}", "before")
+    command = [sys.executable, "-m", "raftctl", "-i", str(stage.sandbox.inventory), "switchover", "--yes"]
+    try:
+        with subprocess.Popen(command) as operator:
+            wait_until(lambda: (files / "began").exists() or operator.poll() is not None, what="the hook runs")
+            operator.terminate()
+        wait_until(lambda: any("cancelled during the hook" in e.why for e in stage.history()), what="it is given up")
+        stage.sandbox.kill(old, Target.MYSQLD, restart=False)
+        assert_moved(stage, files, old)
+    finally:
+        (files / "go").touch()
+    stage.sandbox.start(old, Target.MYSQLD)
+
+
+def test_a_primary_that_is_cut_off_is_demoted_before_it_hears_of_it(stage: Stage, files: Path, old: str) -> None:
+    stage.sandbox.partition([[old], [name for name in stage.sandbox.layout.names if name != old]], one_way=False)
+    try:
+        assert_moved(stage, files, old)
+    finally:
+        stage.sandbox.heal()
+
+
+def test_a_host_that_was_off_is_demoted_when_it_returns(stage: Stage, files: Path, old: str) -> None:
+    stage.sandbox.kill(old, Target.HOST)
+    stage.wait_new_primary(old)
+    stage.sandbox.start(old, Target.HOST)
+    assert_moved(stage, files, old)

@@ -1,0 +1,130 @@
+"""`backup.yml` on one server with all kinds of settings that a copy needs in order to start."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import pwd
+import shlex
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
+from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.sandbox.mysqld import greets
+from raftctl.secret import Secret
+from tests.e2e.operations.test_playbooks import PLAYBOOKS, programs
+from tests.integration.playbooks.test_shared_tasks import LOCAL, script
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+
+MEMBER = "db1.orders.a-long-name-of-a-data-centre.eu-central.example.com"
+USER = pwd.getpwuid(os.geteuid()).pw_name
+PASSWORD = "s3cret"
+
+
+@pytest.fixture
+def home() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="backup-") as name:  # a socket's path has at most 107 bytes
+        yield Path(name)
+
+
+def install_with_keyring(distribution: MySQLDistribution, home: Path) -> dict[str, str]:
+    """Install MySQL below `home`, with a keyring component. Return its programs."""
+    *loader, original = distribution.mysqld
+    base = Path(original).resolve().parents[1]
+    (home / "sbin").mkdir()
+    shutil.copy(original, home / "sbin")
+    (home / "lib").symlink_to(base / "lib")
+    (home / "sbin" / "mysqld.my").write_text('{"components": "file://component_keyring_file"}')
+    (home / "plugin").mkdir()
+    for library in next(base.glob("lib*/**/mysql_clone.so")).parent.glob("*.so"):
+        (home / "plugin" / library.name).symlink_to(library)
+    (home / "plugin" / "component_keyring_file.cnf").write_text(
+        json.dumps({"path": f"{home}/keys", "read_only": False})
+    )
+    found = programs(distribution, home)
+    mysqld = shlex.join([*loader, f"{home}/sbin/mysqld", "--no-defaults", f"--basedir={base}", *distribution.options])
+    script(home / "mysqld", f'shift; exec {mysqld} "$@"')  # the caller's options come last, and win
+    return found
+
+
+@contextlib.contextmanager
+def running(command: list[str], home: Path, password: str = "") -> Iterator[Connection]:
+    process = subprocess.Popen([*command, f"--socket={home}/my.sock", "--skip-networking", "--mysqlx=OFF"])
+    try:
+        wait_until(lambda: process.poll() is not None or greets(home / "my.sock"), what="mysqld", timeout=120)
+        assert process.poll() is None
+        endpoint = Endpoint(user="root", password=Secret(password), unix_socket=f"{home}/my.sock")
+        with connect(endpoint, connect_timeout=30.0, timeout=60.0) as conn:
+            yield conn
+    finally:
+        process.kill()
+        process.wait()
+
+
+def back_up(home: Path, installed: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    (home / "controller.yaml").write_text(json.dumps({"mysql": {"socket": f"{home}/my.sock"}}))
+    (home / "hosts.yaml").write_text(json.dumps({"all": {"hosts": {MEMBER: LOCAL | {"raftctl_dir": str(home)}}}}))
+    status = {"members": [{"name": MEMBER, "role": "data", "mysql": {"state": "replica", "lag_seconds": 0}}]}
+    variables = {
+        "raftctl_command": ["sh", "-c", f"echo '{json.dumps(status)}'"],
+        "backup_become": False,
+        "backup_owner": USER,
+        "backup_parent": f"{home}/copies",
+        "backup_archives": f"{home}/archives",
+        "backup_programs": installed,
+    }
+    command = [str(Path(sys.executable).with_name("ansible-playbook")), "-v", "-i", f"{home}/hosts.yaml"]
+    command += [str(PLAYBOOKS / "backup.yml"), "-e", json.dumps(variables)]
+    environment = os.environ | {"RAFTCTL_MYSQL_PASSWORD": PASSWORD}
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="the archives belong to root")
+def test_an_unusual_server_is_backed_up_and_restored(distribution: MySQLDistribution, home: Path) -> None:
+    installed = install_with_keyring(distribution, home)
+    mysqld = [installed["mysqld"], "--no-defaults", f"--user={USER}", f"--plugin-dir={home}/plugin"]
+    mysqld += ["--secure-file-priv=NULL"]
+    for name in ("system", "undo", "redo"):
+        (home / name).mkdir()
+    member = [*mysqld, f"--datadir={home}/data", "--lower-case-table-names=1", "--innodb-page-size=8k"]
+    member += ["--innodb-data-home-dir=", f"--innodb-data-file-path={home}/system/a:12M;{home}/system/b:12M:autoextend"]
+    member += [f"--innodb-undo-directory={home}/undo", f"--innodb-log-group-home-dir={home}/redo"]
+    subprocess.run([*member, "--initialize-insecure"], check=True, timeout=180)
+    member += ["--plugin-load-add=mysql_clone.so", "--innodb-undo-log-encrypt=ON", "--innodb-redo-log-encrypt=ON"]
+    with running(member, home) as conn:
+        conn.execute("CREATE DATABASE Shop")
+        conn.execute("CREATE TABLE Shop.Orders (n INT PRIMARY KEY) ENCRYPTION = 'Y'")
+        conn.execute("INSERT INTO Shop.Orders VALUES (7)")
+        conn.execute("ALTER USER root@localhost IDENTIFIED BY %s", [PASSWORD])
+        conn.execute("COMMIT")
+        keys = (home / "keys").stat().st_mtime_ns
+        done = back_up(home, installed)
+        assert done.returncode == 0, done.stdout[-4000:] + done.stderr
+        assert (home / "keys").stat().st_mtime_ns == keys, "the copy has written to the member's keyring"
+        assert list((home / "copies").iterdir()) == []
+
+        conn.execute("UNINSTALL PLUGIN clone")
+        failed = back_up(home, installed)
+        assert failed.returncode != 0
+        assert "ERROR 1524" in failed.stdout, "the server's error is shown, although its task has the password"
+    assert PASSWORD not in done.stdout + done.stderr + failed.stdout + failed.stderr
+
+    (archive,) = (home / "archives").iterdir()
+    with tarfile.open(archive) as packed:
+        assert [name for name in packed.getnames() if name.endswith(("keys", ".my", "file.cnf"))] == []
+        packed.extractall(home / "restored", filter="data")
+    told = json.loads((home / "restored" / "raftctl-backup.json").read_text())
+    assert told["needs_keyring"] is True
+    with running([*mysqld, f"--datadir={home}/restored", *told["mysqld_options"]], home, PASSWORD) as conn:
+        assert conn.scalar("SELECT n FROM shop.orders") == 7

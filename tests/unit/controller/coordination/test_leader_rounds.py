@@ -1,0 +1,107 @@
+"""When the leader decides at once, and when its next round is soon enough."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+import msgspec
+import pytest
+
+from raftctl.cluster.apply import Outcome, apply
+from raftctl.cluster.commands import Admit, AnyCommand, Lockout
+from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.state import Phase
+from raftctl.consensus.types import NotLeader
+from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.leader import Leader
+from raftctl.planner.local.pacing import FREE_TRIES
+from raftctl.raftnode.raft_node import RaftNode
+from tests.support.builders.planner_builders import a_replica, a_report, a_state
+
+STATE = a_state()
+
+
+class Quiet:
+    """A Raft node that grants no leases."""
+
+    def quorum_contact(self) -> float:
+        raise NotLeader("")
+
+
+class Rounds(Leader):
+    """A leader that counts who wakes it. `now` is its clock."""
+
+    def __init__(self, **state: Any) -> None:
+        self.now, self.pokes = 0.0, 0
+        log = ClusterLog(clock=lambda: self.now)
+        log.state = msgspec.structs.replace(STATE, **state)
+        super().__init__(log=log, raft=cast(RaftNode, Quiet()), clock=lambda: self.now)
+        self.lead(True)
+        for member in ("db1", "db2", "db3"):
+            self.heard(a_report(member, state=STATE))
+        self.pokes = 0
+
+    def poke(self) -> None:
+        self.pokes += 1
+
+    def pokes_after(self, report: MemberReport) -> int:
+        self.heard(report)
+        return self.pokes
+
+
+def test_new_transactions_wait_for_the_next_round() -> None:
+    assert Rounds().pokes_after(a_report("db2", state=STATE, seen=a_replica(executed="A:1-200"), seq=2)) == 0
+
+
+@pytest.mark.parametrize(
+    "changes", [{"mysql": MySQLState.DOWN}, {"unanswered_seconds": 0.3}, {"fenced": True}, {"version": 99}], ids=str
+)
+def test_news_start_a_round_at_once(changes: dict[str, Any]) -> None:
+    assert Rounds().pokes_after(a_report("db1", state=STATE, **changes)) == 1
+
+
+def test_during_a_change_every_report_starts_a_round() -> None:
+    assert Rounds(phase=Phase.FAILOVER).pokes_after(a_report("db2", state=STATE, seq=2)) == 1
+
+
+def test_a_member_that_does_not_lead_decides_nothing() -> None:
+    leader = Rounds()
+    leader.lead(False)
+    assert leader.pokes_after(a_report("db1", state=STATE, mysql=MySQLState.DOWN)) == 0
+
+
+@pytest.mark.parametrize("last_round", [0.0, 0.2, 0.49])
+def test_rounds_are_frequent_before_the_primarys_silence_counts(last_round: float) -> None:
+    """A calm leader notices a silent primary as soon as one that always hurries."""
+    leader = Rounds()
+    leader.now, timeout = last_round, leader.settings.election_timeout
+    while leader.now < timeout:
+        leader.now += leader.pause
+    assert leader.now <= timeout + 0.1
+
+
+def test_rounds_are_frequent_while_something_has_to_change() -> None:
+    assert Rounds().pause == 0.5
+    assert Rounds(phase=Phase.FAILOVER).pause == 0.1
+    assert Rounds(sync_set=("db1", "db2")).pause == 0.1, "db3 comes back"
+
+
+async def test_a_replica_that_is_locked_out_again_and_again_must_rest(monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = Rounds()
+    log = leader._log
+
+    async def propose(command: AnyCommand) -> Outcome:
+        state, outcome = apply(log.state, command, len(log.state.history) + 1)
+        assert outcome.applied
+        log._become(state)
+        return outcome
+
+    monkeypatch.setattr(log, "propose", propose)
+    rested = []
+    for _ in range(FREE_TRIES + 1):
+        await leader._propose(Lockout(based_on=log.state.version, member="db2", why="silent"))
+        rested.append(leader._readmissions.resting(log.state.epoch, leader.now))
+        await leader._propose(Admit(based_on=log.state.version, member="db2"))
+        leader.now += 6.0
+    assert rested == [{}] * FREE_TRIES + [{"db2": FREE_TRIES + 1}]
+    assert str(FREE_TRIES + 1) in log.state.history[-2].why

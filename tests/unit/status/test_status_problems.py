@@ -1,0 +1,109 @@
+"""One cause is one problem with one command, and hides no other problem."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.observation import ReceiverState
+from raftctl.cluster.state import Phase
+from raftctl.status.advice import advice, problems
+from raftctl.status.evidence import DirectAnswer
+from raftctl.status.model import Health
+from tests.support.builders import member_facts as f
+
+
+def without(answers, *names):
+    for name in names:
+        answers = f.cut_off(answers, name)
+    return answers | dict.fromkeys(names, "no answer")
+
+
+def mysqlds(answers, **changed):
+    return answers | {name: f.with_mysql(answers[name], mysql) for name, mysql in changed.items()}
+
+
+def in_state(answers, name, state=MySQLState.DOWN):
+    return answers | {name: f.with_mysql_state(answers[name], state)}
+
+
+def healthy(**state):
+    return f.healthy(state=f.cluster_state(**state))
+
+
+WELL, GROUP, SHRUNK = healthy(), f.healthy_group(), healthy(sync_set=("db1", "db2"))
+WITNESSED = healthy(data=("db1", "db3"), witnesses=("db2", "w1", "w2"))
+WAITS = f.primary_mysqld(clients=0)
+ORPHANED = mysqlds(WELL, db3=f.replica_mysqld(name="db3", receiver=ReceiverState.CONNECTING, receiver_error="gone"))
+BROKEN = f.replica_mysqld(name="db3", applier_error="duplicate key")
+FORCE = "force-members --help"
+ONE_CAUSE = {
+    "replica": (without(SHRUNK, "db3"), "member remove db3"),
+    "still connected": (SHRUNK | {"db3": "timed out"}, "member remove db3"),
+    "witness": (without(healthy(data=("db1", "db2"), witnesses=("w1",)), "w1"), "member remove w1"),
+    "primary": (without(ORPHANED, "db1"), "failover"),
+    "in a failover": (without(f.with_state(ORPHANED, primary="", phase=Phase.FAILOVER), "db1"), "logs db1"),
+    "last replica": (without(mysqlds(WITNESSED, db1=WAITS), "db3"), "config set durability_policy=available"),
+    "lowered": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db3"), "member remove db3"),
+    "lone primary": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db1"), FORCE),
+    "primary and a mysqld": (without(in_state(WELL, "db3"), "db1"), FORCE),
+    "mysqld": (in_state(WELL, "db3"), "logs db3"),
+    "mysqld that stays down": (in_state(SHRUNK, "db3"), "bootstrap"),
+    "primary's mysqld": (in_state(ORPHANED, "db1"), "failover"),
+    "two replicas": (without(f.leaderless(in_state(WELL, "db1", MySQLState.FENCED)), "db2", "db3"), FORCE),
+    "primary and replica": (without(f.leaderless(ORPHANED), "db1", "db2"), FORCE),
+    "two of five": (without(healthy(data=tuple(f.UUIDS), required_acks=2), "db4", "db5"), "member remove db4"),
+    "all": (without(WELL, *WELL), "doctor"),
+    "group: secondary": (without(GROUP, "db3"), "member remove db3"),
+    "group: primary": (without(GROUP, "db1"), "failover"),
+    "group: mysqld": (in_state(GROUP, "db3"), "logs db3"),
+    "group: two": (without(f.leaderless(GROUP), "db1", "db2"), FORCE),
+}
+
+
+def status_of(answers):
+    return f.status_of(members={name: f.member(name) for name in answers}, answers=answers)
+
+
+def commands(problem):
+    return re.findall("`raftctl (.*?)`", problem.advice)
+
+
+@pytest.mark.parametrize(("answers", "command"), ONE_CAUSE.values(), ids=ONE_CAUSE)
+def test_lost_members_are_one_problem_with_one_command(answers, command):
+    status = status_of(answers)
+    (problem,) = problems(status)
+    assert sorted(problem.issues, key=status.issues.index) == list(status.issues)
+    assert (commands(problem), problem.is_critical) == ([command], status.health is Health.CRITICAL)
+
+
+@pytest.mark.parametrize(
+    ("answers", "code"),
+    [
+        (without(mysqlds(WELL, db3=BROKEN), "db1"), "replica-not-replicating"),
+        (without(mysqlds(WELL, db1=WAITS), "db3"), "acks-short"),  # db2 would be enough
+        (without(f.leaderless(WELL), "db3"), "no-quorum"),  # the other two could elect a leader
+        (without(SHRUNK, "db1"), "not-in-sync-set"),
+        (without(in_state(WITNESSED, "db3", MySQLState.JOINING), "w1"), "joining"),
+        (in_state(mysqlds(WELL, db3=f.replace(BROKEN, disk_full="/data")), "db3"), "disk-full"),
+        (without(WELL, "db3") | {"db3": DirectAnswer(BROKEN, "no answer")}, "replica-not-replicating"),
+        (WELL | {"db3": "no route from here"}, "member-unreachable"),
+    ],
+)
+def test_what_a_loss_does_not_explain_keeps_its_own_advice(answers, code):
+    status = status_of(answers)
+    (issue,) = (one for one in status.issues if one.code == code)
+    assert [one.advice for one in problems(status) if one.issues == (issue,)] == [advice(issue, status)]
+
+
+def test_a_lost_host_does_not_hide_what_to_do_about_another_hosts_mysqld():
+    (problem,) = problems(status_of(without(in_state(WITNESSED, "db3"), "w1")))
+    assert commands(problem) == ["logs db3 w1", "member remove w1"]
+
+
+def test_a_drained_member_is_no_part_of_another_loss():
+    status = status_of(without(in_state(WITNESSED, "db3"), "w1"))
+    rows = tuple(f.replace(row, drained_until="9999" if row.name == "db3" else None) for row in status.members)
+    assert [problem.members for problem in problems(f.replace(status, members=rows))] == ["w1", "db3"]
