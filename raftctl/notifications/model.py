@@ -147,7 +147,7 @@ def _lines(message: Message, *, with_context: bool) -> Iterator[tuple[str, list[
     def to_do(members: str | None, advice: str) -> list[str]:
         return [_line(f"To do ({members or 'cluster'}): {advice}")] if advice else []
 
-    lost = next((problem for problem in message.problems if len(problem.issues) > 1), Problem((), (), ""))
+    lost = next((problem for problem in message.problems if problem.causes[0].code.entry.revive), Problem((), (), ""))
     issues: dict[object, Issue] = {(issue.code, issue.member): issue for issue in lost.issues}
     own = {issues[key]: one for one in message.events if not one.resolved and (key := (one.kind, one.member)) in issues}
     for event in message.events:

@@ -42,7 +42,7 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import stop_receiving
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_again
-from raftctl.runner.lock import lock_this_machine
+from raftctl.runner.lock import FORCE_FILE, lock_this_machine
 from raftctl.runner.steps import Progress
 from raftctl.waiting import POLL_SECONDS, Deadline
 
@@ -182,7 +182,7 @@ def force(
     """Carry out the plan and wait until the new primary is writable. Raises RaftctlError."""
     cluster = with_known_ports(cluster)
     # Not the lock of the long operations: one that hangs without a majority must not delay this command.
-    with lock_this_machine(cluster, "force-members", file="force-members.lock"):
+    with lock_this_machine(cluster, "force-members", file=FORCE_FILE):
         survivors = [cluster.host(name) for name in plan.survivors]
         stopped = [*survivors]  # hosts whose controllers must be started again, even after a failure
         progress(f"stopping the controllers of {', '.join(plan.survivors)}")

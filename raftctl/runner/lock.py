@@ -2,20 +2,26 @@
 
 A small script holds a flock on each host that answers, and a refusal by any host refuses. So two operators exclude each
 other if they reach one host in common, with controllers of any release or with none. The script ends when its input
-ends or falls silent: nobody has to remove the lock of a dead holder."""
+ends or falls silent: nobody has to remove the lock of a dead holder.
+
+An operation that stops halfway may leave a primary read-only. So hosts that merely do not answer stop nothing: only
+signs of another command do. A script that ends without a release leaves the holder's name in its file, and the holder
+takes the lock again if it still finds that name."""
 
 from __future__ import annotations
 
 import contextlib
+import enum
 import os
 import random
-import socket
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from raftctl.backoff import Backoff
 from raftctl.client.cluster import requester
 from raftctl.errors import HostError, RefusedError
 from raftctl.hosts.base import Host
@@ -29,11 +35,14 @@ ANSWER_SECONDS: Final = 15.0  # for a host's first answer, which includes an SSH
 MINORITY_SECONDS: Final = 1.0  # for the other hosts, once a majority is locked
 _RELEASE_SECONDS: Final = 3.0
 _FILE: Final = "operation.lock"
+FORCE_FILE: Final = "force-members.lock"
 _ATTEMPTS: Final = 3
 
-# Answers with an empty line if it has the lock, else with the holder. Then it echoes the heartbeats.
+# Answers "y" or "n": whether it has the lock. The holder that the file named follows. Then it echoes the heartbeats.
 _HOLD: Final = """import fcntl, os, select, sys
 path, holder, silence = sys.argv[1:]
+def answer(word):
+    return b"+" + word + os.pread(lock, 4096, 0).partition(b"\\n")[0] + b"\\n"
 while True:
     lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     if os.fstat(lock).st_uid != os.geteuid() or os.fstat(lock).st_nlink > 1:
@@ -41,21 +50,24 @@ while True:
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        os.write(1, b"+" + (os.read(lock, 500).strip() or b"a command has just begun") + b"\\n")
+        os.write(1, answer(b"n"))
         sys.exit()
     if os.fstat(lock).st_nlink:  # else the last holder has removed this file meanwhile
         break
-try:
-    os.ftruncate(lock, 0)
-    os.write(lock, os.fsencode(holder))
-    beat = b"+\\n"
-    while beat and os.fstat(lock).st_nlink:
-        os.write(1, beat)
-        beat = select.select([0], [], [], float(silence))[0] and os.read(0, 1)
-finally:
-    if os.fstat(lock).st_nlink:
+beat = answer(b"y")
+os.write(lock, os.fsencode(holder) + b"\\n")
+while beat and os.fstat(lock).st_nlink:
+    os.write(1, beat)
+    beat = select.select([0], [], [], float(silence))[0] and os.read(0, 1)
+    if beat == b"q" and os.fstat(lock).st_nlink:
         os.unlink(path)
 """
+
+
+class _Hold(enum.Enum):
+    OURS = enum.auto()
+    UNREACHABLE = enum.auto()
+    TAKEN = enum.auto()  # another command has it, or may have had it in between
 
 
 def lock_hosts(cluster: ClusterInventory, command: str) -> contextlib.closing[Lock]:
@@ -95,97 +107,94 @@ class Lock:
     def __init__(self, files: Sequence[tuple[Host, str]], holder: str) -> None:
         self._files = files
         self._holder = holder
-        self._needed = len(files) // 2 + 1
         self._other = ""  # the holder that a host has named
-        # By host: when its last answered heartbeat was sent, None if it does not hold the lock.
-        self._confirmed: dict[str, float | None] = {}
+        self._holds: dict[str, _Hold] = {}
+        self._confirmed: dict[str, float] = {}  # by host: when its last answered heartbeat was sent
         self._changed = threading.Condition()
         self._closed = threading.Event()
 
     def acquire(self) -> str:
-        """Lock the hosts that answer. Return who else has the lock, "" if nobody does."""
+        """Lock the hosts that answer. Return who else has the lock, "" if nobody does.
 
-        def is_decided() -> bool:
-            return bool(self._other) or len(self._confirmed) == len(self._files)
-
+        The operation itself knows which hosts it cannot do without, and says why they do not answer."""
         for file in self._files:
             threading.Thread(target=self._keep, args=file, daemon=True, name="operation-lock").start()
         with self._changed:
-            self._changed.wait_for(lambda: is_decided() or len(self._held()) >= self._needed, ANSWER_SECONDS)
-            self._changed.wait_for(is_decided, MINORITY_SECONDS)
-            # The operation itself knows which hosts it cannot do without, and says why they do not answer.
-            self._needed = min(self._needed, len(self._held()))
+            self._changed.wait_for(lambda: self._other or self._is_decided(), ANSWER_SECONDS)
+            self._changed.wait_for(lambda: self._other or len(self._holds) == len(self._files), MINORITY_SECONDS)
             return self._other
 
-    def is_held(self, *, on: int) -> bool:
-        """Whether at least `on` hosts still hold the lock. After a pause of this process, waits for their answers."""
-        on = min(on, self._needed)
-
-        def is_confirmed() -> bool:
-            return sum(map(_is_recent, self._held())) >= on
-
+    def is_lost(self) -> bool:
+        """Whether more hosts are taken than ours. After a pause of this process, waits for their answers."""
         with self._changed:
-            self._changed.wait_for(lambda: is_confirmed() or len(self._held()) < on, SILENCE_SECONDS)
-            return is_confirmed()
+            self._changed.wait_for(self._is_decided, ANSWER_SECONDS)
+            known = self._known()
+            return known[_Hold.TAKEN] > known[_Hold.OURS]
 
     def require(self) -> None:
-        """Raise RefusedError unless a majority holds the lock, or as many hosts as at the start."""
-        if not self.is_held(on=self._needed):
-            causes = ["too many hosts do not answer, or this process was suspended"]
+        """Raise RefusedError if the lock is lost."""
+        if self.is_lost():
+            causes = ["another command has run while this one was suspended or cut off, or the hosts have rebooted"]
             hint = "see `raftctl status`, and run the same command again"
             raise RefusedError("this command has lost its lock", reason="lock-lost", causes=causes, hint=hint)
 
     def close(self) -> None:
         self._closed.set()
         with self._changed:
-            self._changed.wait_for(lambda: not self._held(), _RELEASE_SECONDS)
+            self._changed.wait_for(lambda: _Hold.OURS not in self._holds.values(), _RELEASE_SECONDS)
 
-    def _held(self) -> list[float]:
-        return [sent for sent in self._confirmed.values() if sent is not None]
+    def _known(self) -> Counter[_Hold]:
+        """Leave out old confirmations, by the wall clock: the monotonic one stands still while a laptop sleeps."""
+        recent = {name for name, sent in self._confirmed.items() if abs(time.time() - sent) < SILENCE_SECONDS / 2}
+        return Counter(hold for name, hold in self._holds.items() if hold is not _Hold.OURS or name in recent)
 
-    def _note(self, machine: Host, sent: float | None) -> None:
+    def _is_decided(self) -> bool:
+        known = self._known()
+        return known.total() == len(self._files) or known[_Hold.OURS] > len(self._files) / 2
+
+    def _note(self, machine: Host, hold: _Hold, *, sent: float | None = None) -> None:
         with self._changed:
-            self._confirmed[machine.name] = sent
+            self._holds[machine.name] = hold
+            if sent is not None:
+                self._confirmed[machine.name] = sent
             self._changed.notify_all()
 
     def _keep(self, machine: Host, path: str) -> None:
         """Hold one host. A broken connection is made again at once: Ctrl-C also ends a ProxyCommand."""
-        try:
-            while not self._closed.is_set():
-                before, other = self._confirmed.get(machine.name), ""
-                with contextlib.suppress(HostError, OSError):
-                    other = self._hold(machine, path, before)
-                if before is not None and _is_recent(before) and other == self._holder:
-                    self._closed.wait(HEARTBEAT_SECONDS)  # the script of the broken connection has not ended yet
-                elif self._confirmed.get(machine.name) == before:
-                    self._other = self._other or other
-                    break
-        finally:
-            self._note(machine, None)
+        logins = Backoff(HEARTBEAT_SECONDS, 10 * SILENCE_SECONDS)  # a host may ban who fails to log in too often
+        while not self._closed.is_set():
+            before, hold = self._confirmed.get(machine.name), _Hold.UNREACHABLE
+            with contextlib.suppress(HostError, OSError):
+                hold = self._hold(machine, path)
+            if hold is _Hold.TAKEN:
+                self._note(machine, hold)
+                return
+            if self._confirmed.get(machine.name) == before:
+                self._note(machine, hold)
+                self._closed.wait(HEARTBEAT_SECONDS if before else logins.failed())
+        self._note(machine, _Hold.UNREACHABLE)
 
-    def _hold(self, machine: Host, path: str, before: float | None) -> str:
-        """Run the script until it ends. If it refuses, return the holder that it names."""
-        arguments = (path, self._holder, str(SILENCE_SECONDS))
+    def _hold(self, machine: Host, path: str) -> _Hold:
+        """Run the script until it ends."""
+        arguments, was_ours = (path, self._holder, str(SILENCE_SECONDS)), machine.name in self._confirmed
         script = machine.dial_script(_HOLD, *arguments, what=f"cannot lock {path}", timeout=ANSWER_SECONDS)
         with script, script.makefile("rb") as answers:
             script.settimeout(SILENCE_SECONDS)
-            if (answer := answers.readline()) != b"\n":
-                return answer.decode(errors="replace").strip()
-            if before is not None and not _is_recent(before):
-                return ""  # another operation may have come and gone
-            while True:
+            has_it, named = answers.read(1), answers.readline().decode(errors="replace").strip()
+            # In the second case, the script of a broken connection has not ended yet.
+            if not has_it or (has_it == b"n" and was_ours and named == self._holder):
+                return _Hold.UNREACHABLE
+            if has_it == b"n":
+                self._other = named or "a command has just begun"
+                return _Hold.TAKEN
+            is_taken = was_ours and named != self._holder
+            while not is_taken and not self._closed.is_set():
                 sent = time.time()
                 script.sendall(b".")
                 if not answers.read(1):
-                    return ""
-                self._note(machine, sent)
-                if self._closed.wait(HEARTBEAT_SECONDS):
-                    break
-            script.shutdown(socket.SHUT_WR)
+                    return _Hold.UNREACHABLE
+                self._note(machine, _Hold.OURS, sent=sent)
+                self._closed.wait(HEARTBEAT_SECONDS)
+            script.sendall(b"q")
             answers.read()  # until the script has removed its file
-        return ""
-
-
-def _is_recent(sent: float) -> bool:
-    """By the wall clock, because the monotonic one stands still while a laptop sleeps."""
-    return abs(time.time() - sent) < SILENCE_SECONDS / 2
+        return _Hold.TAKEN if is_taken else _Hold.UNREACHABLE

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 
 from raftctl.errors import RaftctlError
 from raftctl.inventory.model import ClusterInventory
-from raftctl.runner.lock import Lock, lock_hosts, lock_this_machine
+from raftctl.runner.lock import FORCE_FILE, Lock, lock_hosts, lock_this_machine
 
 Progress = Callable[[str], None]
 Undo = Callable[[BaseException], None]
@@ -49,6 +50,9 @@ def operation(cluster: ClusterInventory, command: str, *, dry_run: bool = False)
     if dry_run:
         yield Runner()
         return
+    if os.path.lexists(cluster.credentials / FORCE_FILE):
+        with lock_this_machine(cluster, command, file=FORCE_FILE):
+            pass  # refuse beside `force-members`, but never keep that one waiting
     # The first lock guards the operator's directory, and decides between two commands of one machine.
     with lock_this_machine(cluster, command), lock_hosts(cluster, command) as lock:
         yield Runner(lock)
@@ -90,8 +94,7 @@ class Runner:
 
     def _undo(self, undos: Sequence[Undo], error: BaseException) -> None:
         for undo in reversed(undos):
-            # One host is enough here: the failure may be that the others are down.
-            if self._lock is not None and not self._lock.is_held(on=1):
+            if self._lock is not None and self._lock.is_lost():
                 error.add_note("not undone: the lock is lost, so another command may have continued the work")
                 break
             try:

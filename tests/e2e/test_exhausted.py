@@ -272,6 +272,7 @@ def decide_much(stage: Stage, log: Path) -> None:
         for path in ("/v1/pause", "/v1/resume"):
             body = {"by": "test", "reason": "x" * 10_000}
             stage.cluster.post(stage.status(), path, body, 10.0)
-        return any(NO_SPACE in line and ".json" not in line for line in log.read_text().splitlines())
+        full = [line for line in log.read_text().splitlines() if NO_SPACE in line]
+        return any(".json" not in line and "will be retried" not in line for line in full)  # those are other files
 
     wait_until(has_said_so, what="there is no space for the log", timeout=60)

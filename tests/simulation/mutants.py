@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -437,21 +438,23 @@ def _last(output: str) -> str:
     return output.splitlines()[-1] if output else ""
 
 
+def is_noticed(mutant: Mutant) -> bool:
+    with tempfile.TemporaryDirectory(prefix="raft-mutant-") as folder:
+        copy = Path(folder)
+        break_rule(mutant, copy)
+        tests = noticed_by_tests(copy, mutant)
+        is_needed = bool(sys.argv[1:]) or tests in ("", UNFINISHED)
+        simulation = "" if mutant.tests else noticed_by_simulation(copy) if is_needed else "not needed"
+    print(f"| {mutant.name} | {simulation[:80] or UNFINISHED} | {tests or UNFINISHED} |", flush=True)
+    return not {simulation, tests} <= {"", UNFINISHED}
+
+
 def main() -> int:
-    unnoticed = []
+    chosen = [mutant for mutant in MUTANTS if any(words in mutant.name for words in sys.argv[1:] or [""])]
     print(f"| broken on purpose | simulation, seeds {SEEDS} | tests |\n|---|---|---|")
-    for mutant in MUTANTS:
-        if sys.argv[1:] and not any(words in mutant.name for words in sys.argv[1:]):
-            continue
-        with tempfile.TemporaryDirectory(prefix="raft-mutant-") as folder:
-            copy = Path(folder)
-            break_rule(mutant, copy)
-            tests = noticed_by_tests(copy, mutant)
-            is_needed = bool(sys.argv[1:]) or tests in ("", UNFINISHED)
-            simulation = "" if mutant.tests else noticed_by_simulation(copy) if is_needed else "not needed"
-            print(f"| {mutant.name} | {simulation[:80] or UNFINISHED} | {tests or UNFINISHED} |", flush=True)
-            if {simulation, tests} <= {"", UNFINISHED}:
-                unnoticed.append(mutant.name)
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        verdicts = zip(chosen, pool.map(is_noticed, chosen), strict=True)
+        unnoticed = [mutant.name for mutant, noticed in verdicts if not noticed]
     print(f"not noticed: {', '.join(unnoticed) or 'none'}")
     return 1 if unnoticed else 0
 

@@ -26,7 +26,7 @@ def test_it_excludes_survives_a_broken_connection_and_leaves_nothing(tmp_path):
             assert b"restart" in reach(host).read_file(str(file))
             connections[access].transport.close()
             broken = time.time()
-            wait_until(lambda: any(sent > broken for sent in held._held()), what="it is locked again")
+            wait_until(lambda: any(sent > broken for sent in held._confirmed.values()), what="it is locked again")
             assert refusal(bob).reason == "locked"
             held.require()
         assert refusal(bob) is None

@@ -195,7 +195,7 @@ def _run(script: str) -> str:
     return "\n".join(line for r in results for line in _lines(r)) + "\n" if results else "nothing\n"
 
 
-FILES = sorted(DIRECTORY.glob("*.txt"))
+FILES = sorted(DIRECTORY.rglob("*.txt"))
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda p: p.stem)

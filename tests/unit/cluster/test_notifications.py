@@ -110,7 +110,9 @@ def test_a_lost_primary_is_two_messages() -> None:
         "transactions_at_risk": 0,
     }
     body = model.body(story.messages[0])
-    assert all(part in body for part in (failover["text"], "1.4 s", lost["advice"], story.messages[0].id))
+    advice = story.messages[0].problems[0].advice
+    assert "`raftctl logs db1`" in lost["advice"]
+    assert all(part in body for part in (failover["text"], "1.4 s", advice, story.messages[0].id))
 
 
 def with_issues(seen, *more):
@@ -298,5 +300,9 @@ def test_a_lost_member_has_its_consequences_below_it_and_its_advice_once() -> No
     body, (waits, lost, paused) = model.body(message), message.events
     lines = [line.partition(":")[0] for line in body.splitlines()[:3]]
     assert lines == [f"- {lost.summary}", f"  - {waits.summary}", f"- {paused.summary}"]
-    assert (message.severity, body.count(lost.advice), body.count(paused.advice)) == (Severity.CRITICAL, 1, 1)
+    assert (message.severity, body.count(message.problems[0].advice), body.count(paused.advice)) == (
+        Severity.CRITICAL,
+        1,
+        1,
+    )
     assert body.count("`raftctl") == 2

@@ -23,7 +23,7 @@ def test_every_fault_of_the_page_about_mysql_groups_is_tried() -> None:
         .partition("## Try each fault")[2]
         .partition("\n## ")[0]
     )
-    tests = "".join(path.read_text() for path in (ROOT / "tests/e2e").glob("test_group*.py"))
+    tests = "".join(path.read_text() for path in (ROOT / "tests/e2e/group").glob("test_group*.py"))
     tried = re.findall(r'"([A-Z][^"\n]+)"', tests)
     claims = re.findall(r"^# (.+)$", page, re.MULTILINE)
     assert len(claims) > 8

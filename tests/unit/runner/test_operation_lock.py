@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ast
+import fcntl
 import os
 import signal
+import socket
 import stat
 import subprocess
 import sys
@@ -90,8 +92,7 @@ def test_a_frozen_holder_loses_it_and_then_neither_goes_on_nor_undoes(ann, tmp_p
     with holder(ann, 2) as process:
         process.send_signal(signal.SIGSTOP)
         try:
-            wait_until(lambda: not list(tmp_path.rglob("*.lock")), what="the lock ends")
-            assert refusal(ann) is None
+            wait_until(lambda: refusal(ann) is None, what="another command runs")
         finally:
             process.send_signal(signal.SIGCONT)
         assert process.communicate(b"\n", timeout=60)[0] == b"lock-lost\n"
@@ -114,18 +115,63 @@ def test_nobody_waits_for_a_minority_that_hangs(ann, bob, monkeypatch):
     ended.set()
 
 
-def test_a_script_that_ends_is_started_again_but_a_lost_majority_stops_the_holder(ann, tmp_path, monkeypatch):
+def is_free(path):
+    with path.open() as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+    return True
+
+
+def test_a_frozen_holder_goes_on_if_nobody_has_come(ann, tmp_path):
+    with holder(ann, 2) as process:
+        process.send_signal(signal.SIGSTOP)
+        try:
+            wait_until(lambda: all(map(is_free, tmp_path.rglob("*.lock"))), what="the lock ends")
+        finally:
+            process.send_signal(signal.SIGCONT)
+        assert process.communicate(b"\n", timeout=60)[0] == b"second\n"
+
+
+def test_a_loss_of_the_network_stops_neither_a_step_nor_an_undo(ann, bob, monkeypatch):
+    scripts, is_down, dial = [], threading.Event(), LocalHost.dial_script
+
+    def dial_unless_down(host, *arguments, **options):
+        if is_down.is_set():
+            raise HostError("no route")
+        scripts.append(script := dial(host, *arguments, **options))
+        return script
+
+    monkeypatch.setattr(LocalHost, "dial_script", dial_unless_down)
     monkeypatch.setattr(lock, "HEARTBEAT_SECONDS", 0.05)
-    files = [tmp_path / host.name / "operation.lock" for host in ann.hosts]
     with lock.lock_hosts(ann, "restart") as held:
-        files[0].unlink()
-        wait_until(files[0].exists, what="db1 is locked again")
-        for file in files[1:]:
-            (file.parent.rename(f"{file.parent}.gone") / file.name).unlink()
-        wait_until(lambda: not held.is_held(on=2), what="the loss is noticed")
-        assert held.is_held(on=1)
-        with pytest.raises(RefusedError):
-            held.require()
+        wait_until(lambda: held._known()[lock._Hold.OURS] == 3, what="all are locked")
+        is_down.set()
+        for script in scripts:
+            script.shutdown(socket.SHUT_RDWR)
+        wait_until(lambda: held._known()[lock._Hold.UNREACHABLE] == 3, what="the loss is noticed")
+        assert not held.is_lost()
+        is_down.clear()
+        wait_until(lambda: held._known()[lock._Hold.OURS] == 3, what="all are locked again")
+        assert refusal(bob).reason == "locked"
+
+
+def test_a_reboot_of_one_host_does_not_stop_the_holder(ann, tmp_path, monkeypatch):
+    monkeypatch.setattr(lock, "HEARTBEAT_SECONDS", 0.05)
+    with lock.lock_hosts(ann, "restart") as held:
+        wait_until(lambda: held._known()[lock._Hold.OURS] == 3, what="all are locked")
+        (tmp_path / "db1" / "operation.lock").unlink()
+        wait_until(lambda: held._known()[lock._Hold.TAKEN], what="the reboot is noticed")
+        assert not held.is_lost()
+
+
+def test_force_members_waits_for_no_operation_but_none_begins_beside_it(ann):
+    with operation(ann, "restart"):
+        forcing = lock.lock_this_machine(ann, "force-members", file=lock.FORCE_FILE)
+    with forcing:
+        assert refusal(ann).reason == "locked"
+    assert refusal(ann) is None
 
 
 @pytest.mark.parametrize("link", [os.link, os.symlink])
@@ -136,4 +182,4 @@ def test_it_writes_through_no_link(ann, tmp_path, link):
 
 
 def test_the_script_has_the_syntax_of_python_3_6():
-    ast.parse(lock._HOLD, feature_version=(3, 6))
+    assert ast.parse(lock._HOLD, feature_version=(3, 6)).body

@@ -49,10 +49,9 @@ def test_an_undo_that_fails_ends_the_undoing_and_is_shown_after_ctrl_c():
     assert (log, shown) == (["a", "b"], raised.value.__notes__)
 
 
-@pytest.mark.parametrize(("holds_a_host", "expected"), [(True, ["a", "undo a"]), (False, ["a"])])
-def test_no_step_begins_without_the_lock(holds_a_host, expected):
+def test_without_the_lock_no_step_begins_and_none_is_undone():
     log = Log()
-    lock = Mock(require=Mock(side_effect=[None, RaftctlError("lost")]), is_held=lambda **_: holds_a_host)
+    lock = Mock(require=Mock(side_effect=[None, RaftctlError("lost")]), is_lost=lambda: True)
     with pytest.raises(RaftctlError):
         Runner(lock).run([log.step("a"), log.step("b")], print)
-    assert log == expected
+    assert log == ["a"]

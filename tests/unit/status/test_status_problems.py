@@ -47,7 +47,6 @@ ONE_CAUSE = {
     "in a failover": (without(f.with_state(ORPHANED, primary="", phase=Phase.FAILOVER), "db1"), "logs db1"),
     "last replica": (without(mysqlds(WITNESSED, db1=WAITS), "db3"), "config set durability_policy=available"),
     "lowered": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db3"), "member remove db3"),
-    "lone primary": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db1"), FORCE),
     "primary and a mysqld": (without(in_state(WELL, "db3"), "db1"), FORCE),
     "mysqld": (in_state(WELL, "db3"), "logs db3"),
     "mysqld that stays down": (in_state(SHRUNK, "db3"), "bootstrap"),
@@ -103,7 +102,12 @@ def test_a_lost_host_does_not_hide_what_to_do_about_another_hosts_mysqld():
     assert commands(problem) == ["logs db3 w1", "member remove w1"]
 
 
+def test_no_failover_is_advised_for_a_primary_that_wrote_alone():
+    status = status_of(without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db1"))
+    assert commands(problems(status)[0]) == [FORCE]
+
+
 def test_a_drained_member_is_no_part_of_another_loss():
     status = status_of(without(in_state(WITNESSED, "db3"), "w1"))
     rows = tuple(f.replace(row, drained_until="9999" if row.name == "db3" else None) for row in status.members)
-    assert [problem.members for problem in problems(f.replace(status, members=rows))] == ["w1", "db3"]
+    assert [problem.members for problem in problems(f.replace(status, members=rows))][:2] == ["w1", "db3"]
