@@ -44,7 +44,7 @@ endif
 demo: $(READY) ## a cluster on this machine that survives its primary
 	$(BIN)/raftctl sandbox demo
 
-test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, some on real MySQL and real clusters
+test: lint types unit quick ## less than 6 minutes: lint, types, fast tests, some on real MySQL and real clusters
 
 test-all: older test docs search integration ## `make test`, the documentation, then the others that this machine can run, except those marked `long`
 
@@ -70,10 +70,13 @@ unit: $(READY) ## fast tests without MySQL: logic, scenarios, simulation, compat
 search: $(READY) ## the simulations that compute for long
 	$(BIN)/pytest $(FAST) -m 'search and not long' -n 2 --dist worksteal -q
 
-# Two workers, each with one cluster at a time. They take the files in this order. The longest come first and the
-# shortest last, so both end at about the same time.
+# Each worker has one cluster at a time. They take the files in this order. The longest come first and the shortest
+# last, so all end at about the same time.
 REAL := tests/containers tests/chaos tests/e2e tests/compatibility tests/integration
-ON_CLUSTERS = $(BIN)/pytest $(REAL) -q -n 2 --dist loadgroup --no-loadscope-reorder --durations 5
+WORKERS ?= 2
+ON_CLUSTERS = $(BIN)/pytest $(REAL) -q -n $(WORKERS) --dist loadgroup --no-loadscope-reorder --durations 5
+# A test on a cluster waits for most of its time, so two cores have room for four. That needs 16 GB of memory.
+integration: WORKERS = 4
 
 quick: $(READY) ## the tests on real MySQL and real clusters that belong to `make test`; no root, no Docker. MYSQL=8.4: on this version
 	$(ON_CLUSTERS) -m quick
