@@ -60,7 +60,7 @@ class Tour:
         for command in ("status", "check", "explain", "history", "logs", "doctor", "config show", "member list"):
             self._note(command, allowed=(0, 1) if command == "check" else (0,))  # a busy machine may cause a warning
         self._note("bootstrap", "--dry-run")
-        for member in ("db1", "db2"):
+        for member in ("db1", "db2", "db3", "w1"):  # only the leader has some of the fields
             for path in ("/v1/member", "/v1/status", "/v1/history"):
                 self.seen |= set(fields(self._get(member, path), f"GET {path}"))
         self._note("controller log-state", "--config", str(self._directory / "db1" / "controller.yaml"), flags=())

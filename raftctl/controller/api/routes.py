@@ -191,7 +191,7 @@ class Api:
     def _foresee(
         self, state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]
     ) -> FaultTolerance:
-        """Return the outlook. Use the last one again for a moment, unless a member has news."""
+        """Return the fault tolerance. Use the last one again for a moment, unless a member has news."""
         basis = state, voters, {name: news(one.report, state.settings.deaf_seconds) for name, one in facts.items()}
         if self._foreseen is None or self._foreseen[0] != basis or time.monotonic() >= self._foreseen[1]:
             found = tolerance_of_answers(state, facts, voters)
