@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftctl import untrusted_files
-from raftctl.durable_file import write_durably
+from raftctl.durable_file import sync_directory, write_durably
 from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles
 
@@ -25,6 +25,7 @@ UNSAFE_AT_START: Final = (
 )
 
 _LISTS: Final = ("#clone/#replace_files", "#clone/#old_files")
+_UNFINISHED: Final = ("#clone/#status_in_progress", "#clone/#status_error")  # mysqld then returns to its old files
 _LIST_BYTES_MAX: Final = 64 << 20
 _CLONED, _SAVED = ".#clone", ".#clone_save"
 
@@ -70,6 +71,22 @@ def remove_clone_leftovers(files: ServerFiles) -> list[str]:
                 erasing.delete(Path(path + _SAVED), erasing.clear(erasing.NOTHING))  # a cleared CLONE has replaced it
                 removed.append(path + _SAVED)
     return removed
+
+
+def remove_stale_doublewrite(files: ServerFiles) -> None:
+    """Before the first start on a finished CLONE, delete the doublewrite files. mysqld must be down. Raises OSError.
+
+    They hold pages of the data that the CLONE has replaced. MySQL ignores them at this start, but keeps them. A later
+    crash recovery copies them over pages that were not flushed yet, which corrupts the server (`dblwr_recover_page` in
+    storage/innobase/buf/buf0dblwr.cc). At any other start, InnoDB needs them to repair torn pages."""
+    is_unfinished = any(os.path.lexists(Path(files.datadir, name)) for name in _UNFINISHED)
+    if is_unfinished or not os.path.lexists(files.system_tablespace + _CLONED):
+        return
+    directory = Path(files.doublewrite_dir) if files.doublewrite_dir else Path(files.system_tablespace).parent
+    with untrusted_files.acting_as(files.owner):
+        for path in directory.glob("#ib_*dblwr"):
+            erasing.delete(path, erasing.clear(erasing.NOTHING))
+        sync_directory(directory)
 
 
 def _listed(files: ServerFiles) -> list[str]:

@@ -124,6 +124,7 @@ class PreStartCheck:
         try:
             if paths := data_directory.remove_clone_leftovers(files):
                 self._print(f"cannot start with the files of an earlier CLONE: removed {', '.join(paths)}")
+            data_directory.remove_stale_doublewrite(files)
         except OSError as error:
             self._print(f"may have files of an earlier CLONE: {error}")
 

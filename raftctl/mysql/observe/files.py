@@ -13,7 +13,8 @@ if TYPE_CHECKING:  # the pre-start check needs no connection, and starts faster 
 _FILES = """
 SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.log_bin_index AS binlog_index,
        COALESCE(@@GLOBAL.innodb_data_home_dir, '') AS innodb_home, @@GLOBAL.innodb_data_file_path AS innodb_files,
-       @@GLOBAL.admin_address AS admin_address, @@GLOBAL.admin_port AS admin_port
+       @@GLOBAL.admin_address AS admin_address, @@GLOBAL.admin_port AS admin_port,
+       COALESCE(@@GLOBAL.innodb_doublewrite_dir, '') AS doublewrite
 """
 _LISTENERS = """
 SELECT IP AS ip, PORT AS port FROM performance_schema.socket_instances
@@ -33,6 +34,7 @@ class ServerFiles(msgspec.Struct, frozen=True):
     owner: int
     admin_port: int = 0
     listeners: tuple[tuple[str, int], ...] = ()
+    doublewrite_dir: str = ""  # "": beside the system tablespace
 
 
 def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
@@ -45,6 +47,9 @@ def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
     row = conn.query(_FILES, timeout=timeout)[0]
     datadir = Path(row["datadir"])
     first = row["innodb_files"].split(":")[0]
+    doublewrite = row["doublewrite"]
+    if doublewrite[:1] not in ("", ".", "/", "#"):
+        doublewrite = f"#{doublewrite}"  # as InnoDB does, to tell it from a schema
     return ServerFiles(
         datadir=str(datadir),
         binlog_index=str(datadir / row["binlog_index"]),
@@ -52,6 +57,7 @@ def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
         owner=owner,
         admin_port=row["admin_port"] if row["admin_address"] == "127.0.0.1" else 0,
         listeners=tuple(sorted((one["ip"], one["port"]) for one in conn.query(_LISTENERS, timeout=timeout))),
+        doublewrite_dir=doublewrite and str(datadir / doublewrite),
     )
 
 

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from raftctl.controller import kept_files
+from raftctl.controller.mysqld_unit import pre_start_protocol
+from raftctl.controller.mysqld_unit.pre_start import PreStartCheck
 from raftctl.errors import MySQLError
 from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe.files import server_files
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication.clone import AfterClone, clone_from, clone_progress, is_cloning, was_refused
 from raftctl.secret import Secret
+from tests.support.as_root import UNLOGGED
 from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, follow, start_members, values
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until
@@ -56,6 +60,40 @@ def test_a_rebuilt_server_has_everything_and_replicates(mysqld_factory: MySQLFac
     writers.write(db1, 5).result()
     follow(db2, db1)
     wait_until(lambda: values(db2) == [0, 1, 2, 3, 4, 5], what="db2 to catch up")
+
+
+def fill_a_table(member, *then):
+    numbers = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 900)"
+    create = ("CREATE DATABASE own", "CREATE TABLE own.t (id INT PRIMARY KEY, v VARCHAR(2000))")
+    with member.root() as root:
+        for statement in (*UNLOGGED, *create, f"INSERT INTO own.t {numbers} SELECT i, REPEAT('a', 2000) FROM n", *then):
+            root.execute(statement)
+
+
+@pytest.mark.parametrize("directory", [pytest.param("", marks=pytest.mark.quick), "elsewhere"])
+def test_a_crash_after_a_clone_brings_back_no_page_of_the_old_data(mysqld_factory, tmp_path, directory):
+    options = {"innodb_doublewrite_dir": directory} if directory else {}
+    donor, recipient = start_members(functools.partial(mysqld_factory, **options), "db1", "db2")
+    fill_a_table(
+        recipient, *(f"UPDATE own.t SET v = REPEAT('{x}', 2000)" for x in "bc"), "FLUSH TABLES own.t FOR EXPORT"
+    )
+    with recipient.admin() as conn:
+        pre_start_protocol.remember(tmp_path, server_files(conn, timeout=DEADLINE_S))
+        clone_from(conn, donor.as_source_of(recipient), clear(NOTHING), timeout=DEADLINE_S)
+    recipient.server.wait_exit()
+
+    def starts_with_doublewrite_files():
+        PreStartCheck(tmp_path, seconds=0).pass_through()
+        found = any(recipient.server.datadir.glob(f"#{directory}/*.dblwr" if directory else "*.dblwr"))
+        recipient.server.start()
+        return found
+
+    assert not starts_with_doublewrite_files()
+    fill_a_table(recipient)  # it gets the same tablespace id and page numbers
+    recipient.server.kill()
+    assert starts_with_doublewrite_files(), "a crash recovery needs them"
+    with recipient.root() as root:
+        assert root.scalar("SELECT COUNT(*) FROM own.t WHERE LEFT(v, 1) = 'a'") == 900
 
 
 def test_a_copy_inside_the_data_directory_survives_crash_recovery_and_clone(mysqld_factory, writers, tmp_path):
