@@ -39,6 +39,7 @@ FORCE_FILE: Final = "force-members.lock"
 _ATTEMPTS: Final = 3
 
 # Answers "y" or "n": whether it has the lock. The holder that the file named follows. Then it echoes the heartbeats.
+# "q" releases it. So does "u", for a lock that was not used: the file then names its earlier holder again.
 _HOLD: Final = """import fcntl, os, select, sys
 path, holder, silence = sys.argv[1:]
 def answer(word):
@@ -54,12 +55,16 @@ while True:
         sys.exit()
     if os.fstat(lock).st_nlink:  # else the last holder has removed this file meanwhile
         break
-beat = answer(b"y")
-os.write(lock, os.fsencode(holder) + b"\\n")
+beat = before = answer(b"y")
 while beat and os.fstat(lock).st_nlink:
     os.write(1, beat)
     beat = select.select([0], [], [], float(silence))[0] and os.read(0, 1)
-    if beat == b"q" and os.fstat(lock).st_nlink:
+    if beat == b".":  # only now: the holder must have read the earlier name
+        os.pwrite(lock, os.fsencode(holder) + b"\\n", 0)
+    if beat == b"u" and before[2:].strip():
+        os.pwrite(lock, before[2:], 0)
+        break
+    if beat in (b"q", b"u") and os.fstat(lock).st_nlink:
         os.unlink(path)
 """
 
@@ -108,6 +113,7 @@ class Lock:
         self._files = files
         self._holder = holder
         self._other = ""  # the holder that a host has named
+        self._is_used = False  # a step has begun
         self._holds: dict[str, _Hold] = {}
         self._confirmed: dict[str, float] = {}  # by host: when its last answered heartbeat was sent
         self._changed = threading.Condition()
@@ -132,11 +138,12 @@ class Lock:
             return known[_Hold.TAKEN] > known[_Hold.OURS]
 
     def require(self) -> None:
-        """Raise RefusedError if the lock is lost."""
-        if self.is_lost():
+        """Call it before each step. Raises RefusedError if the lock is lost, or a slow host has refused it."""
+        if self.is_lost() or (self._other and not self._is_used):
             causes = ["another command has run while this one was suspended or cut off, or the hosts have rebooted"]
             hint = "see `raftctl status`, and run the same command again"
             raise RefusedError("this command has lost its lock", reason="lock-lost", causes=causes, hint=hint)
+        self._is_used = True
 
     def close(self) -> None:
         self._closed.set()
@@ -151,6 +158,14 @@ class Lock:
     def _is_decided(self) -> bool:
         known = self._known()
         return known.total() == len(self._files) or known[_Hold.OURS] > len(self._files) / 2
+
+    def _has_majority(self) -> bool:
+        """Whether a majority of the hosts answers a heartbeat from now on."""
+        with self._changed:
+            asked = time.time()
+            return self._changed.wait_for(
+                lambda: sum(sent >= asked for sent in self._confirmed.values()) > len(self._files) / 2, _RELEASE_SECONDS
+            )
 
     def _note(self, machine: Host, hold: _Hold, *, sent: float | None = None) -> None:
         with self._changed:
@@ -187,7 +202,8 @@ class Lock:
             if has_it == b"n":
                 self._other = named or "a command has just begun"
                 return _Hold.TAKEN
-            is_taken = was_ours and named != self._holder
+            # A reboot empties /run. That is no sign of another command while the other hosts are ours.
+            is_taken = was_ours and named != self._holder and not self._has_majority()
             while not is_taken and not self._closed.is_set():
                 sent = time.time()
                 script.sendall(b".")
@@ -195,6 +211,7 @@ class Lock:
                     return _Hold.UNREACHABLE
                 self._note(machine, _Hold.OURS, sent=sent)
                 self._closed.wait(HEARTBEAT_SECONDS)
-            script.sendall(b"q")
-            answers.read()  # until the script has removed its file
+            with contextlib.suppress(OSError):
+                script.sendall(b"q" if self._is_used and not is_taken else b"u")
+                answers.read()  # until the script has ended
         return _Hold.TAKEN if is_taken else _Hold.UNREACHABLE

@@ -9,7 +9,7 @@ import yaml
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
-from raftctl.runner.steps import operation
+from raftctl.runner.steps import Step, operation
 
 
 def operator(root: Path, name: str) -> ClusterInventory:
@@ -25,7 +25,8 @@ def operator(root: Path, name: str) -> ClusterInventory:
 
 def refusal(cluster: ClusterInventory, *, dry_run: bool = False) -> RefusedError | None:
     try:
-        with operation(cluster, "bootstrap", dry_run=dry_run):
+        with operation(cluster, "bootstrap", dry_run=dry_run) as runner:
+            runner.run([Step(lambda: None)], print)
             return None
     except RefusedError as error:
         return error

@@ -11,6 +11,7 @@ import stat
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -124,11 +125,13 @@ def is_free(path):
     return True
 
 
-def test_a_frozen_holder_goes_on_if_nobody_has_come(ann, tmp_path):
+def test_a_frozen_holder_goes_on_if_nobody_has_done_a_step(ann, bob, tmp_path):
     with holder(ann, 2) as process:
         process.send_signal(signal.SIGSTOP)
         try:
             wait_until(lambda: all(map(is_free, tmp_path.rglob("*.lock"))), what="the lock ends")
+            with operation(bob, "restart"):
+                pass  # refused, or not confirmed
         finally:
             process.send_signal(signal.SIGCONT)
         assert process.communicate(b"\n", timeout=60)[0] == b"second\n"
@@ -162,7 +165,8 @@ def test_a_reboot_of_one_host_does_not_stop_the_holder(ann, tmp_path, monkeypatc
     with lock.lock_hosts(ann, "restart") as held:
         wait_until(lambda: held._known()[lock._Hold.OURS] == 3, what="all are locked")
         (tmp_path / "db1" / "operation.lock").unlink()
-        wait_until(lambda: held._known()[lock._Hold.TAKEN], what="the reboot is noticed")
+        rebooted = time.time()
+        wait_until(lambda: held._confirmed["db1"] > rebooted + 0.5, what="it is locked again")
         assert not held.is_lost()
 
 
