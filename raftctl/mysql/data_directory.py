@@ -80,9 +80,10 @@ def remove_stale_doublewrite(files: ServerFiles) -> None:
     crash recovery copies them over pages that were not flushed yet, which corrupts the server (`dblwr_recover_page` in
     storage/innobase/buf/buf0dblwr.cc). At any other start, InnoDB needs them to repair torn pages."""
     is_unfinished = any(os.path.lexists(Path(files.datadir, name)) for name in _UNFINISHED)
-    if is_unfinished or not os.path.lexists(files.system_tablespace + _CLONED):
+    # Only listed files are put in place. Others may be left from a CLONE that a loss of power has ended.
+    if is_unfinished or not any(os.path.lexists(path + _CLONED) for path in _listed(files)):
         return
-    directory = Path(files.doublewrite_dir) if files.doublewrite_dir else Path(files.system_tablespace).parent
+    directory = Path(files.doublewrite_dir or files.datadir)
     with untrusted_files.acting_as(files.owner):
         for path in directory.glob("#ib_*dblwr"):
             erasing.delete(path, erasing.clear(erasing.NOTHING))

@@ -34,7 +34,7 @@ class ServerFiles(msgspec.Struct, frozen=True):
     owner: int
     admin_port: int = 0
     listeners: tuple[tuple[str, int], ...] = ()
-    doublewrite_dir: str = ""  # "": beside the system tablespace
+    doublewrite_dir: str = ""  # "": the data directory
 
 
 def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:

@@ -1,8 +1,10 @@
-"""Only a saved file from before the last CLONE is removed."""
+"""Only files from before the last CLONE are removed."""
 
 import os
 
-from raftctl.mysql.data_directory import remove_clone_leftovers
+import pytest
+
+from raftctl.mysql.data_directory import remove_clone_leftovers, remove_stale_doublewrite
 from raftctl.mysql.observe.files import ServerFiles
 
 
@@ -23,3 +25,21 @@ def test_a_saved_file_goes_only_if_mysql_could_not_start_with_it(tmp_path):
     (data / "#clone/#old_files").write_text(f"{undo}/undo_001\n./ibdata1\n")
     assert remove_clone_leftovers(files) == [str(path) for path in stale]
     assert [path.exists() for path in stale + kept] == [False] * len(stale) + [True] * len(kept)
+
+
+@pytest.mark.parametrize(
+    ("present", "stays"),
+    [
+        (["#clone/#replace_files", "ibdata1.#clone"], False),
+        (["#clone/#replace_files", "ibdata1.#clone", "#clone/#status_in_progress"], True),
+        (["#clone/#replace_files", "ibdata1.#clone", "#clone/#status_error"], True),
+        (["#clone/#replace_files"], True),
+        (["ibdata1.#clone"], True),
+    ],
+)
+def test_doublewrite_files_go_only_before_the_first_start_on_a_finished_clone(tmp_path, present, stays):
+    (tmp_path / "#clone").mkdir()
+    for name in ("#ib_16384_0.dblwr", *present):
+        (tmp_path / name).write_text("./ibdata1\n")
+    remove_stale_doublewrite(ServerFiles(str(tmp_path), "", str(tmp_path / "home" / "ibdata1"), os.geteuid()))
+    assert (tmp_path / "#ib_16384_0.dblwr").exists() == stays
