@@ -62,6 +62,16 @@ def require_images(*, bare: bool = False) -> None:
     make_images(bare=bare)
 
 
+def _remove_leftovers(subnet: str) -> None:
+    """Remove the network with these addresses, and its hosts, if the run that made them has ended."""
+    names = docker("network", "ls", "--format", "{{.Name}}")
+    for network, pid in re.findall(rf"(?m)^(raftctl-test-(\d+)-{re.escape(subnet)})$", names):
+        if not Path("/proc", pid).exists():
+            for container in docker("ps", "--all", "--quiet", "--filter", f"name={network}-").split():
+                docker("rm", "--force", "--volumes", container)
+            docker("network", "rm", network)
+
+
 class ContainerHosts:
     """Hosts db1, db2, ... in one network.
 
@@ -81,6 +91,7 @@ class ContainerHosts:
         # Only db1 to db4: the rest of these addresses may be in use in this machine's own network.
         # An interrupted run leaves its bridge behind, and a second one would not get these addresses.
         # With a fixed name, the next run uses the old one.
+        _remove_leftovers(self._subnet)
         bridge = f"com.docker.network.bridge.name=t{self._subnet}"
         docker("network", "create", "--subnet", f"{self._subnet}.8/29", "--opt", bridge, self._network)
         self.add(*names, image=image)
