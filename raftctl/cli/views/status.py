@@ -131,9 +131,14 @@ def _tree(status: ClusterStatus) -> RenderableType:
     """Draw each member below the one that it replicates from."""
     trees = {row.name: Tree(_leaf(row, status), guide_style="dim") for row in status.members}
     sources = {row.name: row.mysql.replicating_from for row in status.members if row.mysql}
+
+    def is_in_a_ring(name: str) -> bool:
+        upstream = name
+        return any((upstream := sources.get(upstream) or "") == name for _ in sources)
+
     roots = []
     for name, branch in trees.items():
-        if (source := sources.get(name)) in trees and sources.get(source) != name and source != name:
+        if (source := sources.get(name)) in trees and not is_in_a_ring(name):
             trees[source].children.append(branch)
         else:
             roots.append(branch)

@@ -7,6 +7,7 @@ import re
 
 import pytest
 
+from raftctl.cli.views.status import _tree
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
 from raftctl.status.advice import problems
@@ -97,11 +98,15 @@ def test_every_member_is_drawn_once_whoever_replicates_from_whom():
     def names(nodes):
         return [name for node in nodes for name in (*[node.name] * (node.kind == "member"), *names(node.children))]
 
+    def labels(trees):
+        return [name for tree in trees for name in (tree.label.plain.split()[0], *labels(tree.children))]
+
     for found in (status(healthy()), status(FAILOVER)):
         for sources in itertools.product([None, "db1", "db2", "db3", "192.0.2.9:3306"], repeat=3):
             pairs = zip(found.members, sources, strict=True)
             rows = tuple(replace(row, mysql=replace(row.mysql, replicating_from=source)) for row, source in pairs)
             assert sorted(names(topology(replace(found, members=rows)))) == ["db1", "db2", "db3"], sources
+            assert sorted(labels(_tree(replace(found, members=rows)).renderables)) == ["db1", "db2", "db3"], sources
 
 
 def commands(found):
