@@ -517,6 +517,7 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.REPLICATION,),
         hinders_writes=True,
         advice="free some space there: mysqld then continues by itself",
+        manual="Its message waits a few seconds longer than others, until it is known whether commits wait too",
         blocks_return=True,
         urgency=Urgency.URGENT,
     )
