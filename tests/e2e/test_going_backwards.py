@@ -37,6 +37,14 @@ def test_a_replica_that_claims_transactions_is_named_but_not_one_that_purges_its
     stage.verify(writer)
 
 
+def has_its_relay_logs(stage, member):
+    directory = stage.data_directory(member)
+    try:
+        return all((directory / name).exists() for name in (directory / "relay-bin.index").read_text().split())
+    except FileNotFoundError:
+        return member == stage.status().primary
+
+
 @pytest.mark.parametrize(("files", "has_time"), [("relay-bin.*", True), ("relay-bin.0*", False)])
 def test_deleted_relay_logs_are_replaced_and_stop_no_failover(stage, files, has_time):
     primary, replicas = roles(stage)
@@ -51,6 +59,7 @@ def test_deleted_relay_logs_are_replaced_and_stop_no_failover(stage, files, has_
         stage.wait_new_primary(primary)
         assert writer.wait_for(20, 60), stage.story()
         stage.sandbox.start(primary, Target.HOST)
+        stage.wait(lambda _: all(has_its_relay_logs(stage, name) for name in replicas), "no relay log is missing")
     stage.verify(writer)
 
 

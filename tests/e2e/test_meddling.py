@@ -12,6 +12,7 @@ from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
+from tests.support.as_root import sql
 from tests.support.dba import dba_of
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
@@ -79,6 +80,12 @@ def test_a_server_that_was_told_to_start_writable_does_not(stage: Stage) -> None
     assert len([e for e in stage.history() if e.kind == "fenced" and e.member == replica]) == fenced
 
 
+def wait_for_accounts(stage: Stage) -> None:
+    """Wait until each member has all replication accounts. The cluster is healthy a little earlier."""
+    members, count = by_role(stage), "SELECT COUNT(*) FROM mysql.user WHERE user LIKE 'raftctl_repl%'"
+    stage.wait(lambda _: all(sql(stage, name, count) == ((len(members),),) for name in members), "all accounts")
+
+
 def test_replication_accounts_that_somebody_dropped_are_made_again(stage: Stage) -> None:
     """The statement replicates, so no member has the accounts any more."""
     primary, *replicas = by_role(stage)
@@ -93,6 +100,7 @@ def test_replication_accounts_that_somebody_dropped_are_made_again(stage: Stage)
             what="they are missed",
             timeout=120,
         )
+        wait_for_accounts(stage)
         stage.wait_healthy()
         assert writer.wait_for(20, 60)
     stage.verify(writer)
@@ -107,6 +115,7 @@ def test_the_primary_dies_before_it_misses_its_replication_accounts(stage: Stage
         stage.sandbox.kill(primary, Target.MYSQLD)
         stage.wait_new_primary(primary)
         assert writer.wait_for(20, 90), stage.story()
+        wait_for_accounts(stage)
         stage.wait_healthy()
     stage.verify(writer)
 
