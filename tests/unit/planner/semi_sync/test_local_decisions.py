@@ -774,7 +774,7 @@ def test_every_action_occurs() -> None:
         do.CommitEmpty,
         do.FreeGTIDs,
         do.RepairAccounts,
-    }  # test_harmless.py, test_backoff.py, test_four_rules.py
+    }  # test_errant_repair.py, test_backoff.py, test_four_rules.py
     assert used == set(Action.__subclasses__()) - {do.GroupAction, *by_memory}
 
 

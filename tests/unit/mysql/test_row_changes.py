@@ -1,4 +1,4 @@
-"""What is in doubt is not harmless. tests/integration/mysql/test_harmless_and_events.py has real binary logs."""
+"""What is in doubt is not harmless. tests/integration/mysql/test_row_changes_and_events.py has real binary logs."""
 
 from __future__ import annotations
 

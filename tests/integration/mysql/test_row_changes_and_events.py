@@ -79,7 +79,7 @@ def proven(server: MySQLMember, gtids: GTIDSet, after: search.Position | None = 
 
 
 @pytest.mark.parametrize("statements", HARMLESS, ids=lambda statements: statements[-1])
-def test_harmless(server: MySQLMember, statements: tuple[str, ...]) -> None:
+def test_errant_repair(server: MySQLMember, statements: tuple[str, ...]) -> None:
     gtids = run(server, *statements)
     assert gtids
     assert proven(server, gtids) == gtids
