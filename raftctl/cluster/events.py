@@ -114,5 +114,6 @@ class Event(enum.StrEnum):
     WATCHDOG_DOWN = "watchdog-down", Severity.CRITICAL
     WATCHDOG_RESTARTED = "watchdog-restarted", Severity.WARNING
     WATCHDOG_BACK = "watchdog-back", Severity.INFO
+    ARCHIVE_GAP = "archive-gap", Severity.WARNING
     NOTIFIED = "notified", Severity.INFO
     NOTIFY_FAILED = "notify-failed", Severity.WARNING

@@ -6,6 +6,7 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
@@ -226,6 +227,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     vip: VipReport | None = None  # None if the cluster has no virtual IP
     lost: GTIDSet = GTIDSet()
     failed_paths: dict[str, PathFailure] = {}
+    backup: BackupReport | None = None  # None if backups are off
 
     @property
     def observation(self) -> MySQLObservation | None:

@@ -9,7 +9,7 @@ import msgspec
 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import join_address, replication_user
+from raftctl.cluster.names import ADMIN_USER, join_address, replication_user
 
 CLIENT_ERRORS = range(2000, 3000)  # errors of MySQL's client library: no server answered
 NO_ANSWER = (2003, 2013)  # CR_CONN_HOST_ERROR, CR_SERVER_LOST
@@ -48,9 +48,9 @@ def outsiders(readers: Iterable[Reader], members: Mapping[str, str | None]) -> l
     accounts = {replication_user(name) for name, uuid in members.items() if uuid is None}
     found = []
     for reader in readers:
-        # A controller's rehearsal has a member's account, and tells no UUID (rule R17).
-        is_rehearsal = reader.user in map(replication_user, members) and not (reader.server_uuid or reader.acknowledges)
-        if reader.server_uuid in members.values() or is_rehearsal:
+        # A controller's rehearsal (rule R17) and the archiver have accounts of raftctl, and tell no UUID.
+        is_own = reader.user in (ADMIN_USER, *map(replication_user, members))
+        if reader.server_uuid in members.values() or (is_own and not (reader.server_uuid or reader.acknowledges)):
             continue
         if reader.user in accounts:
             accounts.remove(reader.user)

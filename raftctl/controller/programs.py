@@ -25,4 +25,24 @@ def _pre_start(config: Path) -> None:
     run(config)
 
 
-PROGRAMS: Final[Mapping[str, Callable[[Path], None]]] = {"run": _run, "watchdog": _watchdog, "pre-start": _pre_start}
+def _backup_duty(duty: str, config: Path) -> None:
+    from raftctl.backup.host_process import do_duty
+    from raftctl.cluster.backups import Duty
+
+    do_duty(config, Duty(duty))
+
+
+def _backup_job(config: Path) -> None:
+    from raftctl.backup.host_process import serve
+
+    serve(config)
+
+
+PROGRAMS: Final[Mapping[str, Callable[[Path], None]]] = {
+    "run": _run,
+    "watchdog": _watchdog,
+    "pre-start": _pre_start,
+    "backup-archive": lambda config: _backup_duty("archive", config),
+    "backup-base": lambda config: _backup_duty("base", config),
+    "backup-job": _backup_job,
+}

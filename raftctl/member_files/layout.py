@@ -16,6 +16,7 @@ class HostLayout:
         self.config = f"{directory}/controller.yaml"
         self.secrets = f"{directory}/secrets.json"
         self.notify = f"{directory}/notify.json"
+        self.backup = f"{directory}/backup.json"
         self.tls = f"{directory}/tls"
         self.authority = f"{self.tls}/ca.crt"
         self.certificate = f"{self.tls}/node.crt"

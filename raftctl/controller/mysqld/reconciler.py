@@ -29,6 +29,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchers import high_water
+from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
@@ -81,6 +82,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     high_water.HighWaterWatch,
     KeptDataWatch,
     ScheduledEventsWatch,
+    BackupWatch,
 )
 
 
@@ -158,7 +160,8 @@ class MysqldReconciler:
         is_primary = self._log.state.primary == self._context.me
         lease = self.lease.remaining(epoch, self._context.clock()) if is_primary else None
         unanswered = self._observer.unanswered_seconds
-        report = msgspec.structs.replace(self.memory.report, vip=self.watcher(VipWatch).report)
+        vip, backup = self.watcher(VipWatch).report, self.watcher(BackupWatch).report
+        report = msgspec.structs.replace(self.memory.report, vip=vip, backup=backup)
         return msgspec.structs.replace(report, seq=seq, lease_seconds=lease, unanswered_seconds=unanswered)
 
     @property

@@ -18,6 +18,7 @@ _TAGGED_SET = 1  # the format of a GTID set with tags
 _GTID_FIXED = struct.Struct("<B16sQBqq")  # flags, UUID, number, type of the logical clock, two clock values
 _COMMIT_TIME_BYTES = 7
 _FIELD_UUID, _FIELD_NUMBER, _FIELD_TAG, _FIELD_LENGTH = 1, 2, 3, 8  # field ids in a tagged GTID event
+_FIELDS_TIME = (6, 7)  # of the commit here, and of the original one
 
 # Status variables of a query event that may precede Q_DDL_LOGGED_WITH_XID: their lengths, or how to compute them.
 _QUERY_FIXED = struct.Struct("<IIBHH")  # session, seconds, length of the database's name, error, bytes of variables
@@ -50,10 +51,13 @@ class MalformedEvent(ValueError):
 
 
 class GTIDEvent(NamedTuple):
-    """A transaction's GTID, and its `length` in bytes including the GTID event."""
+    """A transaction's GTID, and its `length` in bytes including the GTID event.
+
+    `microseconds`: the Unix time of its commit, on the server where it began."""
 
     gtid: Interval
     length: int
+    microseconds: int
 
 
 class Reader:
@@ -129,16 +133,16 @@ def parse_gtid(kind: int, body: bytes) -> GTIDEvent:
 
 def _parse_untagged(reader: Reader) -> GTIDEvent:
     _, source, number, _, _, _ = _GTID_FIXED.unpack(reader.take(_GTID_FIXED.size))
-    has_original = reader.fixed(_COMMIT_TIME_BYTES) >> (8 * _COMMIT_TIME_BYTES - 1)
+    has_original, time = divmod(reader.fixed(_COMMIT_TIME_BYTES), 1 << (8 * _COMMIT_TIME_BYTES - 1))
     if has_original:
-        reader.take(_COMMIT_TIME_BYTES)
-    return GTIDEvent(_interval(_uuid(source), "", number, number), reader.packed())
+        time = reader.fixed(_COMMIT_TIME_BYTES) or time
+    return GTIDEvent(_interval(_uuid(source), "", number, number), reader.packed(), time)
 
 
 def _parse_tagged(reader: Reader) -> GTIDEvent:
     for _ in range(3):  # format version, length, last field that a reader must understand
         reader.variable()
-    source, number, tag, length = b"", 0, "", 0
+    source, number, tag, length, time = b"", 0, "", 0, 0
     while reader and not length:
         match reader.variable():
             case field if field == _FIELD_UUID:
@@ -149,11 +153,13 @@ def _parse_tagged(reader: Reader) -> GTIDEvent:
                 tag = reader.text(reader.variable())
             case field if field == _FIELD_LENGTH:
                 length = reader.variable()
+            case field if field in _FIELDS_TIME:
+                time = reader.variable() or time
             case _:
                 reader.variable()
     if len(source) != 16 or not length:
         raise MalformedEvent("a GTID event lacks its UUID or its length")
-    return GTIDEvent(_interval(_uuid(source), tag, number, number), length)
+    return GTIDEvent(_interval(_uuid(source), tag, number, number), length, time)
 
 
 def is_flush(body: bytes) -> bool:

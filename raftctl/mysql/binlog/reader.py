@@ -144,7 +144,7 @@ class BinlogFile:
 
     def _transaction(self, event: BinlogEvent) -> Transaction:
         try:
-            gtid, length = parse_gtid(event.type, event.body)
+            gtid, length, _ = parse_gtid(event.type, event.body)
         except MalformedEvent as error:
             raise self._damaged(event.offset, str(error)) from None
         if event.offset + length < event.end:

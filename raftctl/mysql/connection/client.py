@@ -12,7 +12,7 @@ import socket
 import ssl
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Final
@@ -55,6 +55,8 @@ Argument = str | int | float | Secret | None
 
 _POLL_SECONDS = 0.002
 _SERVER_LOST = 2013  # CR_SERVER_LOST
+_PACKET_BYTES_MAX: Final = 0xFFFFFF  # the next packet continues such a one
+_ERROR: Final = 0xFF
 _PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
 
 
@@ -111,6 +113,28 @@ class _Session(pymysql.connections.Connection):
                 raise
             self.query(session_settings.BASIC)
 
+    def packets(self) -> Iterator[bytes]:
+        """Read up to an EOF packet. A binary log has millions, for which PyMySQL's own reader is too slow."""
+        read = self._rfile.read  # type: ignore[attr-defined]
+        parts: list[bytes] = []
+        try:
+            while (
+                len(head := read(4)) == 4 and len(part := read(size := head[0] | head[1] << 8 | head[2] << 16)) == size
+            ):
+                if parts or size == _PACKET_BYTES_MAX:
+                    parts.append(part)
+                    if size == _PACKET_BYTES_MAX:
+                        continue
+                    part, parts = b"".join(parts), []
+                if part[0] == _ERROR:
+                    pymysql.err.raise_mysql_exception(part)
+                if part[0]:
+                    return
+                yield part[1:]
+        except OSError as error:
+            raise pymysql.err.OperationalError(_SERVER_LOST, str(error)) from error
+        raise pymysql.err.OperationalError(_SERVER_LOST, "the connection is closed")
+
     def _read_packet(self, *args: Any) -> Any:
         if self.deadline.has_passed:
             raise pymysql.err.OperationalError(_SERVER_LOST, "timed out") from TimeoutError()
@@ -149,12 +173,13 @@ class Connection:
             row = cursor.fetchone()
             return row[0] if row else None
 
-    def command(self, code: int, payload: bytes, *, packets: int) -> None:
-        """Send a command of MySQL's protocol, and read the first `packets` of the answer. Errors: see `execute`."""
-        with self._call((), None):
+    def command(self, code: int, payload: bytes) -> Generator[bytes, None, None]:
+        """Send a command of MySQL's protocol, and yield the packets of the answer without their first byte.
+
+        `timeout` applies to each of them. Errors: see `execute`. Afterwards the connection is closed."""
+        with self, self._call((), None):
             self._session._execute_command(code, payload)
-            for _ in range(packets):
-                self._session._read_packet()
+            yield from self._session.packets()
 
     def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
         """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from raftctl.errors import MySQLError
 
+_LTS = ((8, 0), (8, 4), (9, 7))
 _VERSION = re.compile(r"(\d+)\.(\d+)\.(\d+)")
 
 
@@ -55,6 +56,15 @@ class ServerVersion(NamedTuple):
         Both must be in the same series, such as 8.4. Before 8.0.37, the versions must be equal.
         https://dev.mysql.com/doc/refman/8.0/en/clone-plugin-limitations.html"""
         return self == donor or (self[:2] == donor[:2] and min(self, donor) >= (8, 0, 37))
+
+    def can_open(self, writer: ServerVersion) -> bool:
+        """Whether a server of this version starts on a data directory that `writer` has closed cleanly.
+
+        No upgrade skips an LTS series, and only such a series allows going back.
+        https://dev.mysql.com/doc/refman/8.4/en/upgrade-paths.html"""
+        if self < writer:
+            return self[:2] == writer[:2] and self[:2] in _LTS and self >= (8, 0, 35)
+        return not any(writer[:2] < series < self[:2] for series in _LTS)
 
 
 MINIMUM = ServerVersion(8, 0, 26)

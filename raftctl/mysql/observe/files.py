@@ -10,6 +10,7 @@ import msgspec
 if TYPE_CHECKING:  # the pre-start check needs no connection, and starts faster without importing PyMySQL
     from raftctl.mysql.connection.client import Connection
 
+_REDO_BYTES = 128 << 20  # of a server that starts on the copy
 _FILES = """
 SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.log_bin_index AS binlog_index,
        COALESCE(@@GLOBAL.innodb_data_home_dir, '') AS innodb_home, @@GLOBAL.innodb_data_file_path AS innodb_files,
@@ -74,3 +75,12 @@ def innodb_paths(conn: Connection) -> list[Path]:
     redo = datadir / (row["redo"] or "")
     logs = [*redo.glob("#innodb_redo"), *redo.glob("ib_logfile*")]  # the second kind before MySQL 8.0.30
     return [*(datadir / space["name"] for space in spaces if space["name"]), *logs]
+
+
+def innodb_bytes(conn: Connection) -> int:
+    """Return about the size of a CLONE of this server. Raises MySQLError."""
+    spaces = conn.scalar("SELECT SUM(ALLOCATED_SIZE) FROM information_schema.INNODB_TABLESPACES", timeout=600.0)
+    system = (
+        "SELECT SUM(TOTAL_EXTENTS * EXTENT_SIZE) FROM information_schema.FILES WHERE TABLESPACE_NAME = 'innodb_system'"
+    )
+    return int(spaces or 0) + int(conn.scalar(system) or 0) + _REDO_BYTES

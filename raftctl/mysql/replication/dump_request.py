@@ -1,4 +1,4 @@
-"""Ask a server for its binary log as a replica does, and hang up at the first event (rule R17).
+"""Ask a server for its binary log as a replica does. A rehearsal hangs up at the first event (rule R17).
 
 By then the server has checked the account, that it still has every transaction that the replica lacks, and that it
 can open the first file to send. The request does no harm:
@@ -11,9 +11,11 @@ https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_com_binlog_dump_
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import struct
 import uuid
+from collections.abc import Generator
 from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
@@ -28,14 +30,20 @@ _TAGGED_FORMAT: Final = 1 << 56 | 1
 
 def ask_for_binary_log(conn: Connection, has: GTIDSet) -> None:
     """Raise MySQLError if the server would not serve a replica that `has` these transactions. Closes `conn`."""
+    with contextlib.closing(binary_log(conn, has)) as events:
+        for _ in range(_PACKETS):
+            next(events, None)
+
+
+def binary_log(conn: Connection, has: GTIDSet, start: tuple[str, int] | None = None) -> Generator[bytes, None, None]:
+    """Yield the events of all other transactions, up to the log's present end. `start`: a file and an offset."""
     conn.execute(
         "SET @source_binlog_checksum = @@GLOBAL.binlog_checksum, @master_binlog_checksum = @@GLOBAL.binlog_checksum"
     )
-    gtids = encode(has)
-    conn.command(
-        _DUMP_GTID, struct.pack("<HIIQI", _NON_BLOCKING, 0, 0, _FIRST_EVENT, len(gtids)) + gtids, packets=_PACKETS
-    )
-    conn.close()
+    file, offset = start or ("", _FIRST_EVENT)
+    name, gtids = file.encode(errors="surrogateescape"), encode(has)
+    head = struct.pack(f"<HII{len(name)}sQI", _NON_BLOCKING, 0, len(name), name, offset, len(gtids))
+    return conn.command(_DUMP_GTID, head + gtids)
 
 
 def encode(gtids: GTIDSet) -> bytes:

@@ -34,10 +34,11 @@ MAY_IMPORT = {
     "client": {*_DECISIONS, *_REACH, "tls"},
     "web": {*_DECISIONS, "client", "inventory"},
     "controller": {*_DECISIONS, *_REACH, "monitoring", "notifications", "raftnode", "consensus"}
-    | {"tls", "listener", "untrusted_files", "durable_file"},
+    | {"backup", "tls", "listener", "untrusted_files", "durable_file"},
+    "backup": {"cluster", "mysql", "member_files", "untrusted_files"},
     "runner": {"client", "hosts", "inventory"},
-    "bootstrap": {*_DECISIONS, *_REACH, "runner", "controller", "tls", "socket_owner"},
-    "operations": {*_DECISIONS, *_REACH, "runner", "bootstrap", "tls"},
+    "bootstrap": {*_DECISIONS, *_REACH, "backup", "runner", "controller", "tls", "socket_owner"},
+    "operations": {*_DECISIONS, *_REACH, "backup", "runner", "bootstrap", "tls"},
     "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
@@ -183,6 +184,7 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
     assert found == {
         ("hosts/hook_process.py", "os.killpg", "process.pid"),  # a hook that hangs
         ("controller/kept_files.py", "process.kill"),  # a copy that would fill the disk
+        ("backup/programs.py", "os.killpg", "self.process.pid"),  # restic, tar, or the mysqld on a copy
         ("hosts/local.py", "os.killpg", "process.pid"),  # a command that hangs
         ("hosts/services.py", "self._services.kill", "self._unit"),  # controller and watchdog restart each other
         ("operations/force_members.py", "services.kill", "Unit.CONTROLLER"),

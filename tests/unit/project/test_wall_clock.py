@@ -19,6 +19,7 @@ ALLOWED = {
     "controller/watchers/scheduled_events.py": "MySQL runs events by the wall clock; no failover depends on it",
     "controller/mysqld/group_actions.py": "MySQL names a group by the time of its bootstrap; older ones are not judged",
     "controller/watchers/kept_data.py": "a copy that is only a precaution is kept for some days, also across restarts",
+    "controller/watchers/backups.py": "backups are due and dated by the wall clock; no failover depends on them",
     "controller/credentials.py": "certificates expire by the wall clock; it only warns",
     "controller/api/metrics.py": "exports timestamps, which Prometheus compares with its own clock",
     "controller/notifications/notifier.py": "dates messages; no change of primary depends on it",

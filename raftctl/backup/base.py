@@ -1,0 +1,152 @@
+"""Make a base backup of this member, and maintain the repository.
+
+CLONE copies the data directory. A server starts on the copy, checks every table, and shuts down cleanly, so that a
+later version of MySQL can open it too. Only then does the copy go to the repository."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.backup.aside import Aside, Progress
+from raftctl.backup.catalog import Base, Catalog, Copy
+from raftctl.backup.link import Link
+from raftctl.backup.programs import require_room
+from raftctl.backup.restic import RepositoryError
+from raftctl.backup.site import Site
+from raftctl.cluster.backups import Order
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import RaftctlError, RefusedError
+from raftctl.mysql import copies
+from raftctl.mysql.connection import sessions, variables
+from raftctl.mysql.observe.files import innodb_bytes
+from raftctl.waiting import Deadline, wait_until
+
+logger = logging.getLogger(__name__)
+
+PRIMARY_SECONDS: Final = 60.0
+CATCH_UP_SECONDS: Final = 600.0
+KEPT_SECONDS: Final = 60.0
+LOCK_SECONDS: Final = 60.0
+ROOM: Final = "free some space, or set backup.work_dir to a larger disk"
+_NAMED_TABLES: Final = 10
+_SEEN_SECONDS: Final = 15.0
+
+
+def own_history(site: Site, link: Link) -> tuple[Catalog, str]:
+    """Wait until the archiver has begun the cluster's history. Raises RaftctlError."""
+    for _ in Deadline(PRIMARY_SECONDS).tries(1.0):
+        catalog = site.repository.catalog()
+        history = catalog.history_for(link.with_primary(PRIMARY_SECONDS), time.time())
+        if history.snapshot:
+            return catalog, history.history
+    raise RefusedError("the archive has not begun yet", reason="no-archive", hint="see `raftctl status`")
+
+
+def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
+    """The backup has all that was committed before this call. Raises RaftctlError and OSError."""
+    order, aside = link.with_primary(PRIMARY_SECONDS), site.aside("base")
+    aside.create()
+    try:
+        options = _copy(site, link, aside, progress)
+        progress("starting a server on the copy", None)
+        with aside.running([*options, "--server-id=0"]) as conn:  # without an id, it opens no replication channel
+            gtids = variables.gtid_executed(conn)
+            kept_in = _require_kept(link, gtids, since=order)
+            at = round(time.time(), 6)
+            copies.forget_source(conn)
+            base = Base(
+                history=history if kept_in.epoch == order.epoch else own_history(site, link)[1],
+                copy="",
+                at=at,
+                finished=at,
+                member=site.member.node,
+                epoch=kept_in.epoch,
+                gtids=gtids,
+                mysql=variables.read(conn, "version"),
+                options=options,
+                emptied=tuple(map(str, aside.check_tables(conn, progress)[:_NAMED_TABLES])),
+                needs_keys=copies.needs_keys(conn),
+            )
+        size = aside.size()
+        progress("storing the copy", 0.0)
+        with aside.tar(packs=True) as (tar, pipe):
+            copy = site.repository.put(
+                Copy(at=at), pipe, lambda: progress("storing the copy", min((tar.moved("w") or 0) / size, 1.0))
+            )
+    finally:
+        aside.remove()
+    base = site.repository.put(replace(base, copy=copy.snapshot, bytes=size, finished=round(time.time(), 6)))
+    progress("waiting for the archive", None)
+    link.tell(changed_at=base.finished)
+    wait_until(lambda: _is_known(link.ask(), base), timeout=_SEEN_SECONDS)
+    return base
+
+
+def _is_known(order: Order | None, base: Base) -> bool:
+    summary = order.summary if order else None
+    return summary is not None and (summary.last_backup or 0.0) >= base.finished and summary.complete_to >= base.at
+
+
+def _copy(site: Site, link: Link, aside: Aside, progress: Progress) -> tuple[str, ...]:
+    """Return the options that the copy needs. Give up at once if the CLONE could harm the cluster."""
+    with site.connect() as conn, ThreadPoolExecutor(1) as thread:
+        committed = link.with_primary(PRIMARY_SECONDS).kept
+        if not wait_until(lambda: committed <= variables.gtid_executed(conn), timeout=CATCH_UP_SECONDS):
+            raise RefusedError("this replica does not catch up", reason="lagging", hint="see `raftctl status`")
+        size, options = innodb_bytes(conn), copies.read_setup(conn).data
+        require_room(aside.directory, size, hint=ROOM)
+        progress("copying the data", 0.0)
+        cloning, measure = thread.submit(copies.clone_into, conn, aside.data), Deadline(0.0)
+        try:
+            while wait([cloning], 0.1).not_done:
+                require_room(aside.directory, hint=ROOM)
+                if (order := link.ask()) and not order.may_copy:
+                    raise RefusedError("the cluster needs this member for something else", reason="interrupted")
+                if measure.has_passed:
+                    progress("copying the data", min(aside.size() / size, 1.0))
+                    measure.restart(2.0)
+        except BaseException:
+            with contextlib.suppress(RaftctlError), site.connect() as other:  # a CLONE outlives its client
+                if other.server_pid() == conn.server_pid():
+                    sessions.kill(other, conn.thread_id, only_query=True)
+            raise
+        cloning.result()
+    return options
+
+
+def _require_kept(link: Link, gtids: GTIDSet, *, since: Order) -> Order:
+    """A replica can have transactions that a failover will cut, and errant ones (rule R19)."""
+    for _ in Deadline(KEPT_SECONDS).tries():
+        order = link.with_primary(PRIMARY_SECONDS)
+        if not order.lineage.continues(since.lineage):
+            raise RefusedError("the cluster has given up writes during the backup", reason="interrupted")
+        if gtids <= order.kept:
+            return order
+    text = f"the copy has transactions that the cluster has not committed: {gtids - order.kept}"
+    raise RefusedError(text, reason="not-committed", hint="see `raftctl status`")
+
+
+def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: bool = False) -> None:
+    """Remove what has expired, free its space, and check the repository. Raises RaftctlError.
+
+    `only_for_a_base`: a person waits, so do nothing unless a base backup has expired."""
+    progress("maintaining the repository", None)
+    catalog, history = own_history(site, link)
+    expired = catalog.expired(history, now=time.time(), keep_seconds=site.settings.keep_seconds)
+    if only_for_a_base and not any(isinstance(one, Base) for one in expired):
+        return
+    link.tell(is_maintaining=True)
+    try:
+        site.repository.forget(expired, patience_seconds=LOCK_SECONDS)
+        site.repository.prune(patience_seconds=LOCK_SECONDS)
+    except RepositoryError as error:
+        if error.reason != "locked":
+            raise
+        logger.warning("the repository's maintenance is put off: %s", error)
+    link.tell(is_maintaining=False, changed_at=time.time())

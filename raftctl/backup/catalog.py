@@ -1,0 +1,336 @@
+"""What the repository holds of one cluster, and what can be restored from it. No I/O. Times are Unix seconds.
+
+A *history* is a sequence of transactions in which each GTID has one meaning. A restore begins a new one, and so does
+every loss of writes. A history has *base backups*, and *segments* of the binary log. One with a parent also uses the
+parent's, but only for the transactions that it began with: what a restore has given up is never replayed (rule R19)."""
+
+from __future__ import annotations
+
+import datetime as dt
+import hashlib
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+import msgspec
+
+from raftctl.cluster.backups import Lineage, Order, Summary
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import RefusedError
+
+_UNCLAIMED_SECONDS: Final = 3 * 86400.0
+
+
+class Stored(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
+    """One of restic's snapshots. The fields are its tags, so their names never change. `snapshot` is its id."""
+
+    snapshot: str = ""
+
+
+class History(Stored, frozen=True, kw_only=True, tag="history"):
+    """It begins at the time `began`, with the transactions `gtids`. For the last four fields, see `Lineage`."""
+
+    history: str
+    began: float
+    gtids: GTIDSet = GTIDSet()
+    parent: str = ""
+    epoch: int = 0
+    cluster_id: str = ""
+    founded: int = 0
+    branch: str = ""
+    loss_epoch: int = 0
+
+    @classmethod
+    def new(cls, lineage: Lineage, epoch: int, gtids: GTIDSet, *, began: float, parent: str = "") -> History:
+        """Two members that begin the same history give it the same name."""
+        name = hashlib.sha256(f"{lineage} {epoch} {parent}".encode()).hexdigest()[:8]
+        return cls(
+            history=name, began=began, gtids=gtids, parent=parent, epoch=epoch, **msgspec.structs.asdict(lineage)
+        )
+
+    @property
+    def lineage(self) -> Lineage:
+        return Lineage(cluster_id=self.cluster_id, founded=self.founded, branch=self.branch, loss_epoch=self.loss_epoch)
+
+
+class Copy(Stored, frozen=True, kw_only=True, tag="copy"):
+    """A data directory as a tar file. It may be incomplete, unless a `Base` names it."""
+
+    at: float
+
+
+class Base(Stored, frozen=True, kw_only=True, tag="base"):
+    """A server has started on the snapshot `copy`, and checked its tables. All of `gtids` was committed before `at`.
+
+    `options`: what mysqld needs to open it. `emptied`: some of the tables that CLONE has copied without their rows."""
+
+    history: str
+    copy: str
+    at: float
+    finished: float
+    member: str = ""
+    epoch: int = 0
+    gtids: GTIDSet = GTIDSet()
+    bytes: int = 0
+    mysql: str = ""
+    options: tuple[str, ...] = ()
+    emptied: tuple[str, ...] = ()
+    needs_keys: bool = False
+
+
+class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
+    """The transactions `gtids` in the order of their commits. They follow `before`, and those of the history's start.
+
+    An archiver stores a segment again each time that it grows, under the next `serial`. restic uploads only the new
+    part, and the earlier snapshots are then forgotten. So a day has few segments, however short the interval is.
+    `to`: nothing else was committed before this time. `last`: the time of its last commit, which may be later.
+    `statements`: how many are logged as text, such as DDL."""
+
+    history: str
+    name: str
+    serial: int = 0
+    member: str = ""
+    epoch: int = 0
+    before: GTIDSet = GTIDSet()
+    gtids: GTIDSet = GTIDSet()
+    to: float = 0.0
+    last: float = 0.0
+    bytes: int = 0
+    statements: int = 0
+
+
+AnyStored = History | Copy | Base | Segment
+
+
+class Window(NamedTuple):
+    """Every time from `first` to `last` can be restored. `gtids` is the state at `last`."""
+
+    history: str
+    first: float
+    last: float
+    gtids: GTIDSet
+
+
+class Piece(msgspec.Struct, frozen=True):
+    """The transactions `gtids` of a segment."""
+
+    segment: Segment
+    gtids: GTIDSet
+
+
+class Route(msgspec.Struct, frozen=True):
+    """Replaying `pieces` on `base` gives exactly the transactions `gtids` of `history`."""
+
+    history: str
+    gtids: GTIDSet
+    base: Base
+    pieces: tuple[Piece, ...]
+
+
+def timestamp(time: float) -> str:
+    """Return the time as in RFC 3339."""
+    return dt.datetime.fromtimestamp(time, dt.UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+class ForeignRepository(RefusedError):
+    def __init__(self) -> None:
+        super().__init__(
+            "the repository has the backups of an earlier cluster of this name, so nothing is written to it",
+            reason="foreign-repository",
+            hint="run `raftctl restore --latest`, or choose another backup.repository",
+        )
+
+
+class Catalog:
+    def __init__(self, stored: Iterable[AnyStored] = ()) -> None:
+        self.stored: list[AnyStored] = []
+        self.histories: dict[str, History] = {}
+        self._segments: dict[str, Segment] = {}
+        for one in stored:
+            self.add(one)
+
+    def add(self, one: AnyStored) -> None:
+        self.stored.append(one)
+        if isinstance(one, History):
+            # Of two members that began it at once, each has described its segments relative to its own start.
+            twin = self.histories.get(one.history, one)
+            self.histories[one.history] = max(twin, one, key=lambda it: (it.gtids.count(), it.began))
+        elif isinstance(one, Segment) and one.serial >= self._segments.get(one.name, one).serial:
+            self._segments[one.name] = one
+
+    # --- one history -----------------------------------------------------------------------------------
+
+    def bases(self, history: str | None = None) -> list[Base]:
+        """Return the base backups that were made in this history, or in any. The oldest comes first."""
+        copies = {one.snapshot for one in self.stored if isinstance(one, Copy)}
+        found = [one for one in self.stored if isinstance(one, Base) and history in (None, one.history)]
+        return sorted((one for one in found if one.copy in copies), key=lambda one: one.at)
+
+    def segments(self, history: str) -> list[Segment]:
+        """Return the history's own segments, in the order in which to replay them. Clocks do not decide that."""
+        found = [one for one in self._segments.values() if one.history == history]
+        return sorted(found, key=lambda one: (self.start_of(one).count(), one.to))
+
+    def grown(self, segment: Segment) -> Segment:
+        """Return the newest snapshot of this segment. It begins with the same bytes."""
+        return self._segments.get(segment.name, segment)
+
+    def start_of(self, segment: Segment) -> GTIDSet:
+        return self.histories[segment.history].gtids | segment.before
+
+    def archived(self, history: str) -> GTIDSet:
+        """Return the transactions up to the archive's end, with those in its gaps."""
+        parts = (one.before | one.gtids for one in self._segments.values() if one.history == history)
+        return self.histories[history].gtids | GTIDSet.union_of(parts)
+
+    def newest(self, history: str) -> GTIDSet:
+        """Return the last state that is known. A base backup may be ahead of the archive."""
+        return self.archived(history) | GTIDSet.union_of(base.gtids for base in self.bases(history))
+
+    def complete_to(self, history: str) -> float:
+        ends = [one for one in self._segments.values() if one.history == history]
+        last = max(ends, key=lambda one: ((one.before | one.gtids).count(), one.to), default=None)
+        return last.to if last else self.histories[history].began
+
+    def pieces(self, history: str) -> list[Piece]:
+        """Return all that this history may replay, in order. Pieces may overlap."""
+        start = self.histories[history]
+        inherited = self.pieces(start.parent) if start.parent in self.histories else []
+        found = [Piece(one.segment, one.gtids & start.gtids) for one in inherited]
+        found += [Piece(segment, segment.gtids) for segment in self.segments(history)]
+        return [one for one in found if one.gtids]
+
+    def usable_bases(self, history: str) -> list[Base]:
+        start = self.histories[history]
+        inherited = self.usable_bases(start.parent) if start.parent in self.histories else []
+        return [base for base in inherited if base.gtids <= start.gtids] + self.bases(history)
+
+    def route(self, history: str, gtids: GTIDSet, *, base_id: str = "") -> Route | None:
+        """Return the shortest way to the state `gtids`, None if there is none. `base_id`: begin with this backup."""
+        bases = [one for one in self.usable_bases(history) if one.gtids <= gtids and one.copy.startswith(base_id)]
+        if not bases:
+            return None
+        base = max(reversed(bases), key=lambda one: one.gtids.count())
+        missing, pieces = gtids - base.gtids, []
+        for piece in self.pieces(history):
+            if needed := piece.gtids & missing:
+                pieces.append(Piece(piece.segment, needed))
+                missing -= needed
+        return None if missing else Route(history, gtids, base, tuple(pieces))
+
+    def windows(self, history: str) -> list[Window]:
+        start, segments = self.histories[history], self.segments(history)
+        starts = [(base.at, base.gtids) for base in self.bases(history)]
+        if start.parent and self.route(history, start.gtids):
+            starts.insert(0, (start.began, start.gtids))
+        found: list[Window] = []
+        for first, gtids in starts:
+            if found and gtids <= found[-1].gtids and first <= found[-1].last:
+                continue
+            last, have = first, gtids
+            for segment in segments:
+                if not self.start_of(segment) <= have:
+                    break
+                last, have = max(last, segment.to), have | segment.gtids
+            found.append(Window(history, first, last, have))
+        return found
+
+    def summary(self, history: str) -> Summary:
+        archived, bases = self.archived(history), self.usable_bases(history)
+        reach = min((window.first for window in self.windows(history) if archived <= window.gtids), default=None)
+        return Summary(
+            archived=archived,
+            complete_to=self.complete_to(history),
+            last_backup=max((base.finished for base in bases), default=None),
+            reaches_back=reach,
+            has_gap=bool(bases) and reach is None,
+            needs_base=reach is None or not self.bases(history),
+        )
+
+    # --- which history ---------------------------------------------------------------------------------
+
+    def current(self) -> History | None:
+        """Return the history that began last. A child counts as later than its parent, whatever the clocks said."""
+
+        def rank(one: History) -> tuple[float, int]:
+            began, depth = rank(self.histories[one.parent]) if one.parent in self.histories else (one.began, 0)
+            return max(began, one.began), depth + 1
+
+        def is_abandoned(one: History) -> bool:
+            """A restore has announced it, but the cluster went on as it was."""
+            used = {segment.history for segment in self._segments.values()}
+            return one.history not in used and any(it.to > one.began + 600 for it in self._segments.values())
+
+        return max(self.histories.values(), key=lambda one: (not is_abandoned(one), rank(one)), default=None)
+
+    def history_for(self, order: Order, now: float) -> History:
+        """Return the history that a cluster with a working primary continues. A new one has no `snapshot` yet.
+
+        Raises ForeignRepository: an empty cluster must not bury the backups from which it is to be restored."""
+        assert order.executed is not None
+        lineage = order.lineage
+        own = [one for one in self.histories.values() if lineage.continues(one.lineage)]
+        if not own:
+            if not self._admits(lineage, order.executed):
+                raise ForeignRepository
+            return History.new(lineage, order.epoch, order.kept, began=now)
+        last = max(own, key=lambda one: (one.epoch, one.began))
+        name = last.history
+        epoch = max(one.epoch for one in self.stored if not isinstance(one, Copy) and one.history == name)
+        if order.epoch <= epoch or self.newest(name) <= order.executed:
+            return last
+        common = self.archived(name) & order.executed
+        return History.new(lineage, order.epoch, common, began=self.complete_to(name), parent=name)
+
+    def _admits(self, lineage: Lineage, executed: GTIDSet) -> bool:
+        current = self.current()
+        if current is None or not self.bases():
+            return True
+        if any(lineage.is_same_cluster(one.lineage) for one in self.histories.values()):
+            return True
+        newest = self.newest(current.history)
+        return bool(newest) and newest <= executed  # raftctl was installed again on the same data
+
+    # --- retention -------------------------------------------------------------------------------------
+
+    def superseded(self) -> list[Segment]:
+        """The last but one stays, for a reader that listed the snapshots just before the last one came."""
+        return [one for one in self.stored if isinstance(one, Segment) and one.serial + 1 < self.grown(one).serial]
+
+    def expired(self, history: str, *, now: float, keep_seconds: float) -> list[AnyStored]:
+        """Return what no restore to a time within `keep_seconds` needs. `history` is the cluster's own.
+
+        Nothing expires while its newest state cannot be restored. Time counts only as far as the archive has come."""
+        if self.route(history, self.newest(history)) is None:
+            return list(self.superseded())
+        now = min(now, self.complete_to(history))
+        needed = [one for name in self.histories for one in self._needed(name, now - keep_seconds)]
+        kept = {one.copy if isinstance(one, Base) else one.name for one in needed}
+        claimed = {base.copy: base for base in self.bases()}
+
+        def is_expired(one: AnyStored) -> bool:
+            if isinstance(one, Copy):
+                base = claimed.get(one.snapshot)
+                return is_expired(base) if base else one.at < now - _UNCLAIMED_SECONDS
+            if isinstance(one, History) or one.history not in self.histories:
+                return False
+            if isinstance(one, Base):
+                return one.copy not in kept
+            grown = self.grown(one)
+            return one.name not in kept or one.serial + (grown.to > now - 3600) < grown.serial
+
+        return list(filter(is_expired, self.stored))
+
+    def _needed(self, history: str, cutoff: float) -> Iterator[Base | Segment]:
+        bases, segments = self.bases(history), self.segments(history)
+        if max([self.complete_to(history), *(base.at for base in bases)]) < cutoff:
+            return
+        anchor = next((base for base in reversed(bases) if base.at <= cutoff), None)
+        if anchor is not None:
+            yield from (base for base in bases if base.at >= anchor.at or not base.gtids <= anchor.gtids)
+            yield from (one for one in segments if one.to >= anchor.at or not one.gtids <= anchor.gtids)
+            return
+        yield from bases
+        yield from segments
+        if inherited := self.route(history, self.histories[history].gtids):
+            yield inherited.base
+            yield from (piece.segment for piece in inherited.pieces)

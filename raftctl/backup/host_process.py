@@ -1,0 +1,137 @@
+"""The process of a backup job on a member's host. It is never the controller's own: that must stay small and quick."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import logging
+import os
+import select
+import signal
+import sys
+import threading
+import time
+import traceback
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from raftctl import __version__
+from raftctl.backup import base
+from raftctl.backup.archiver import archive_continuously
+from raftctl.backup.jobs import Job, explained
+from raftctl.backup.link import Link
+from raftctl.backup.site import Site
+from raftctl.cluster.backups import Duty
+from raftctl.cluster.codec import from_json, to_json
+from raftctl.errors import RaftctlError, RefusedError
+from raftctl.member_files.backup import load_settings, parse_settings
+from raftctl.member_files.config import load
+from raftctl.member_files.layout import HostLayout
+
+logger = logging.getLogger(__name__)
+
+BEAT_SECONDS: Final = 1.0
+_NICE: Final = 10
+
+
+class Request(msgspec.Struct, frozen=True, kw_only=True):
+    """The one line on standard input. When that input ends, so does the job. `settings`: as in `backup.json`."""
+
+    version: str
+    module: str
+    kind: str
+    job: msgspec.Raw
+    settings: msgspec.Raw
+
+
+class Reply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A line on standard output, at least every BEAT_SECONDS. The last one has a `result` in JSON, or an `error`."""
+
+    phase: str = ""
+    done: float | None = None
+    result: str = ""
+    error: str = ""
+    causes: tuple[str, ...] = ()
+    hint: str = ""
+    reason: str = ""
+    exit_code: int = 1
+
+
+def _prepare() -> None:
+    """Clean up after SIGTERM. If memory runs out, the kernel is to kill this job, and not the member's mysqld."""
+
+    def end(*_: object) -> None:
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        raise SystemExit(1)
+
+    signal.signal(signal.SIGTERM, end)
+    signal.signal(signal.SIGINT, end)  # if it were ignored, restic would inherit that
+    with contextlib.suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+
+
+def do_duty(config_file: Path, duty: Duty) -> None:
+    """Run a job that the controller has started."""
+    _prepare()
+    logging.basicConfig(level=logging.INFO, format=f"{duty}: %(message)s")
+    config, path = load(config_file), HostLayout(str(config_file.parent)).backup
+    if (settings := load_settings(path)) is None:
+        return
+    site = Site.of_member(config, settings)
+    with site.alone(duty), Link(config.directory, duty) as link, explained():
+        if duty is Duty.ARCHIVE:
+            archive_continuously(site, link, lambda: link.has_lost_controller or load_settings(path) != settings)
+            return
+        os.nice(_NICE)
+        catalog, history = base.own_history(site, link)
+        if catalog.summary(history).is_base_due(settings.schedule, time.time()):
+            made = base.make_base(site, link, history, lambda *_: None)
+            logger.info("the base backup %s is verified and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
+        if catalog.bases():
+            base.maintain(site, link, lambda *_: None)
+
+
+def serve(config_file: Path) -> None:
+    """Run a job for an operator's command."""
+    _prepare()
+    request: Request = from_json(sys.stdin.buffer.readline(), Request)
+    turn, current = threading.Lock(), Reply()
+
+    def send(reply: Reply) -> None:
+        with turn, contextlib.suppress(OSError):
+            data = memoryview(to_json(reply) + b"\n")
+            while data:
+                data = data[os.write(1, data) :]
+
+    def progress(phase: str, done: float | None) -> None:
+        nonlocal current
+        before, current = current, Reply(phase=phase, done=done)
+        if phase != before.phase:
+            send(current)
+
+    def beat() -> None:
+        while not select.select([0], [], [], BEAT_SECONDS)[0]:
+            send(current)
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+
+    threading.Thread(target=beat, daemon=True).start()
+    try:
+        with explained():
+            job, settings = _job_of(request), parse_settings(bytes(request.settings), name="the request")
+            send(Reply(result=to_json(job.run(Site.of_member(load(config_file), settings), progress)).decode()))
+    except RaftctlError as error:
+        reason = error.reason if isinstance(error, RefusedError) else ""
+        send(Reply(error=error.what, causes=error.causes, hint=error.hint, reason=reason, exit_code=error.exit_code))
+    except Exception as error:  # noqa: BLE001 (nobody reads standard error)
+        send(Reply(error="this is a bug in raftctl", causes=tuple(traceback.format_exception(error)[-3:])))
+
+
+def _job_of(request: Request) -> Job[Any]:
+    if request.version != __version__:
+        text = f"this host has raftctl {__version__}, and your machine {request.version}"
+        raise RefusedError(text, reason="other-version", hint="run `raftctl bootstrap`")
+    module = importlib.import_module(f"{__package__}.{request.module}")
+    job: Job[Any] = from_json(bytes(request.job), getattr(module, request.kind))
+    return job

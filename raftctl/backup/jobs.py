@@ -1,0 +1,67 @@
+"""The work that an operator's command gives to a machine. `host_process.py` runs it on a member's host."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Generic, TypeVar
+
+import msgspec
+
+from raftctl.backup import base, restore
+from raftctl.backup.aside import Progress
+from raftctl.backup.catalog import Base
+from raftctl.backup.link import Link
+from raftctl.backup.site import Site
+from raftctl.cluster.backups import Duty
+from raftctl.errors import HostError, RaftctlError, RefusedError
+from raftctl.mysql.binlog.events import MalformedEvent
+from raftctl.mysql.copies import LONG_SECONDS
+
+R = TypeVar("R")
+
+
+class Job(msgspec.Struct, Generic[R], frozen=True, kw_only=True):
+    """Derive from it in any module of this package. Its fields and its result travel as JSON."""
+
+    def run(self, site: Site, progress: Progress) -> R:
+        raise NotImplementedError
+
+
+@contextlib.contextmanager
+def explained() -> Iterator[None]:
+    """Turn all that a job may raise into a RaftctlError."""
+    try:
+        yield
+    except OSError as error:
+        raise HostError(f"cannot use {error.filename or 'a file'}: {error.strerror or error}") from None
+    except MalformedEvent as error:
+        raise RefusedError("a segment of the archive is damaged", reason="repository", causes=[error]) from None
+
+
+class Created(msgspec.Struct, frozen=True):
+    base: Base
+    warnings: tuple[str, ...] = ()
+
+
+class Create(Job[Created], frozen=True, kw_only=True):
+    """Make a base backup of this member, after the one that may be under way."""
+
+    def run(self, site: Site, progress: Progress) -> Created:
+        progress("waiting: for a backup that is under way", None)
+        with site.alone(Duty.BASE, wait_seconds=LONG_SECONDS), Link(site.member.directory, Duty.BASE) as link:
+            made = base.make_base(site, link, base.own_history(site, link)[1], progress)
+            try:
+                base.maintain(site, link, progress, only_for_a_base=True)
+            except RaftctlError as error:
+                link.failed(error)
+                return Created(made, (str(error),))
+        return Created(made)
+
+
+class PlanRestore(Job[restore.Plan], frozen=True, kw_only=True):
+    target: restore.Target
+
+    def run(self, site: Site, progress: Progress) -> restore.Plan:
+        progress("reading the repository", None)
+        return restore.plan_restore(site.repository, self.target)

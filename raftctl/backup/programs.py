@@ -1,0 +1,135 @@
+"""Run the programs of a backup job. They end with the job, and when they make no progress."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import re
+import shutil
+import signal
+import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import IO, Any, Final
+
+from raftctl.errors import HostError, RefusedError
+from raftctl.untrusted_files import groups_of
+from raftctl.waiting import Deadline
+
+Tick = Callable[[], object]  # called often during a wait. It may raise
+Stream = IO[bytes] | int
+
+STALL_SECONDS: Final = 90.0
+_PROGRESS_BYTES: Final = 256 << 10
+_END_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.2
+_PR_SET_PDEATHSIG: Final = 1
+_RESERVE_BYTES: Final = 256 << 20, 20 << 30  # the limits of the 5 % of a disk that a job leaves free
+_prctl = ctypes.CDLL(None).prctl
+
+
+def as_user(owner: int | None) -> dict[str, Any]:
+    """Return the arguments of Popen that run a program as this user."""
+    if owner is None or owner == os.geteuid():
+        return {}
+    groups = groups_of(owner)
+    return {"user": owner, "group": groups[0], "extra_groups": groups}
+
+
+class Child:
+    """A running program. Use it in a `with` block, and in one thread. `ending` is the signal that ends it early."""
+
+    def __init__(
+        self,
+        argv: Sequence[str],
+        *,
+        owner: int | None = None,
+        environment: Mapping[str, str] | None = None,
+        stdin: Stream = subprocess.DEVNULL,
+        stdout: Stream = subprocess.DEVNULL,
+        ending: signal.Signals = signal.SIGKILL,
+    ) -> None:
+        self.name, self._ending = Path(argv[0]).name, ending
+        self._errors = in_memory()
+        try:
+            self.process = subprocess.Popen(
+                argv,
+                stdin=stdin,
+                stdout=stdout,
+                stderr=self._errors,
+                env=environment,
+                cwd="/",
+                umask=0o077,
+                start_new_session=True,  # no terminal: ssh must not ask anything
+                preexec_fn=lambda: _prctl(_PR_SET_PDEATHSIG, int(ending), 0, 0, 0),  # noqa: PLW1509 (takes no lock)
+                **as_user(owner),
+            )
+        except OSError as error:
+            self._errors.close()
+            raise HostError(f"cannot run {argv[0]}: {error.strerror}", hint=f"install {self.name}") from None
+
+    def __enter__(self) -> Child:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        for number in (self._ending, signal.SIGKILL):
+            if self.process.poll() is None:
+                os.killpg(self.process.pid, number)
+                self._has_ended(_END_SECONDS)
+        self._errors.close()
+
+    @property
+    def errors(self) -> str:
+        """The end of its standard error."""
+        size = os.fstat(self._errors.fileno()).st_size
+        return os.pread(self._errors.fileno(), 4096, max(0, size - 4096)).decode(errors="replace").strip()
+
+    def moved(self, direction: str = "[rw]") -> int | None:
+        """Return the bytes that it has read (`r`) or written (`w`). None if the kernel does not tell."""
+        try:
+            return sum(
+                map(int, re.findall(rf"{direction}char: (\d+)", Path(f"/proc/{self.process.pid}/io").read_text()))
+            )
+        except OSError:
+            return None
+
+    def watch(self, stall_seconds: float = STALL_SECONDS, every: float = _POLL_SECONDS) -> Iterator[None]:
+        """Yield for as long as it runs. Raises HostError once it has moved almost no data for `stall_seconds`."""
+        before = self.moved()
+        deadline = Deadline(86400.0 if before is None else stall_seconds)
+        while not self._has_ended(every):
+            if (now := self.moved()) is not None and now - (before or 0) >= _PROGRESS_BYTES:
+                before = now
+                deadline.restart(stall_seconds)
+            elif deadline.has_passed:
+                raise HostError(f"{self.name} has made no progress for {stall_seconds:g} s")
+            yield
+
+    def wait(self, tick: Tick = lambda: None, stall_seconds: float = STALL_SECONDS) -> int:
+        for _ in self.watch(stall_seconds):
+            tick()
+        return self.process.returncode
+
+    def _has_ended(self, seconds: float) -> bool:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.process.wait(seconds)
+        return self.process.returncode is not None
+
+
+def in_memory(content: bytes = b"") -> IO[bytes]:
+    """Return a file for a program's short input or output. Unlike a pipe, it never blocks."""
+    file = os.fdopen(os.memfd_create("raftctl"), "w+b")
+    os.pwrite(file.fileno(), content, 0)
+    return file
+
+
+def require_room(directory: Path, needed: int = 0, *, hint: str = "free some space") -> None:
+    """Raise RefusedError unless `needed` more bytes leave a reserve: a working mysqld may use the same disk."""
+    disk = shutil.disk_usage(next(path for path in (directory, *directory.parents) if path.exists()))
+    reserve = min(max(disk.total // 20, _RESERVE_BYTES[0]), _RESERVE_BYTES[1])
+    if disk.free < needed + reserve:
+        text = (
+            f"{directory} has {disk.free >> 20} MiB free, and needs {needed >> 20} MiB and a reserve of {reserve >> 20}"
+        )
+        raise RefusedError(text, reason="no-room", hint=hint)

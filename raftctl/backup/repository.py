@@ -1,0 +1,174 @@
+"""Store and fetch what `catalog.py` describes. Each thing is a snapshot of one file, with tags such as `kind=base`.
+
+A value is percent-encoded. A list is one tag for each item, and a GTID set one for each server UUID."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import IO, Any, Final, TypeVar
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from raftctl import __version__
+from raftctl.backup.catalog import AnyStored, Base, Catalog, Copy, History, Segment
+from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
+from raftctl.backup.restic import RepositoryError, Restic
+from raftctl.cluster.codec import dec_hook, enc_hook, from_json, to_json
+from raftctl.errors import LaterFormatError
+from raftctl.member_files.backup import BackupSettings
+from raftctl.waiting import Deadline
+
+S = TypeVar("S", History, Copy, Base, Segment)
+T = TypeVar("T")
+
+FORMAT: Final = 1
+LOCK_SECONDS: Final = 1800.0  # how long to wait for somebody's maintenance
+DEAD_LOCK_SECONDS: Final = 400.0  # a living restic replaces its lock every 300 s
+MAINTENANCE_STALL_SECONDS: Final = 900.0  # it deletes files and walks trees, which moves few bytes
+_REPACK: Final = "4G"  # at most, in one run: the archive waits meanwhile
+_AT_ONCE: Final = 500  # tags in one argument, and snapshots in one call
+_FILES: Final = {History: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog"}
+_SETS: Final = ("gtids", "before")
+_LISTS: Final = ("options", "emptied")
+
+
+class _Snapshot(msgspec.Struct):
+    id: str
+    tags: tuple[str, ...] = ()
+
+
+def tags_of(stored: AnyStored) -> Iterator[str]:
+    fields = {"format": FORMAT, "written_by": __version__} | msgspec.to_builtins(stored, enc_hook=enc_hook)
+    for name, value in fields.items():
+        items = value.split(",") if name in _SETS else value if name in _LISTS else [value]
+        yield from (f"{name}={quote(str(item), safe=':=/')}" for item in items if item != "")
+
+
+def from_tags(snapshot: str, tags: Iterable[str]) -> AnyStored | None:
+    """Return None if somebody has changed the tags beyond recognition. Raises LaterFormatError."""
+    items = collections.defaultdict(list)
+    for tag in tags:
+        name, _, value = tag.partition("=")
+        items[name].append(unquote(value))
+    fields: dict[str, Any] = {name: values if name in _LISTS else ",".join(values) for name, values in items.items()}
+    if (number := fields.get("format", "")).isdecimal() and int(number) > FORMAT:
+        raise LaterFormatError("a backup", written_by=fields.get("written_by", ""), number=int(number))
+    try:
+        found: AnyStored = msgspec.convert(fields | {"snapshot": snapshot}, AnyStored, strict=False, dec_hook=dec_hook)
+    except msgspec.ValidationError:
+        return None
+    return found
+
+
+class Repository:
+    """One cluster's part of the repository. Other snapshots are never touched. Calls raise RaftctlError."""
+
+    def __init__(self, settings: BackupSettings, scratch: Path) -> None:
+        self.restic = Restic(settings, scratch)
+        self._scratch = scratch
+        self._own = f"raftctl={quote(settings.cluster, safe='')}"
+
+    def catalog(self) -> Catalog:
+        listing = partial(self.restic.run, "read", "--no-lock", "snapshots", "--json", f"--tag={self._own}")
+        try:
+            output = listing()
+        except RepositoryError as error:
+            if error.reason != "repository":
+                raise
+            output = listing()  # a snapshot may have been forgotten while it was read
+        snapshots: list[_Snapshot] | None = from_json(output, list[_Snapshot] | None)
+        return Catalog(filter(None, (from_tags(one.id, one.tags) for one in snapshots or ())))
+
+    # --- writing ---------------------------------------------------------------------------------------
+
+    def put(self, stored: S, content: Stream | None = None, tick: Tick = lambda: None) -> S:
+        """Store `content` from its present offset on, or else a description. Return `stored` with its snapshot."""
+        tags = [self._own, *tags_of(stored)]
+        options = [f"--tag={','.join(tags[at : at + _AT_ONCE])}" for at in range(0, len(tags), _AT_ONCE)]
+        options += ["--json", "--force", "--stdin", f"--stdin-filename={_FILES[type(stored)]}"]
+        with in_memory(to_json(stored)) as description:
+            # restic locks the repository before it reads anything.
+            source = description if content is None else content
+            store = partial(self.restic.run, "write to", "backup", *options, stdin=source, tick=tick)
+            output = self._despite_locks(store, LOCK_SECONDS, tick, ends_dead_locks=True)
+        snapshot = msgspec.json.decode(output.splitlines()[-1])["snapshot_id"]
+        if isinstance(stored, Copy) and len(snapshot) < 64:  # restic 0.14 shortens it
+            snapshot = next(one.snapshot for one in self.catalog().stored if one.snapshot.startswith(snapshot))
+        return msgspec.structs.replace(stored, snapshot=snapshot)
+
+    def forget(self, unwanted: Sequence[AnyStored], *, patience_seconds: float) -> None:
+        for at in range(0, len(unwanted), _AT_ONCE):
+            self._maintain("clean", patience_seconds, "forget", *(one.snapshot for one in unwanted[at : at + _AT_ONCE]))
+
+    def prune(self, *, patience_seconds: float) -> None:
+        """Free the space of forgotten snapshots, and check that all that the others need exists."""
+        self._maintain("prune", patience_seconds, "prune", f"--max-repack-size={_REPACK}")
+        self._maintain("verify", patience_seconds, "check")
+
+    def _maintain(self, what: str, patience_seconds: float, *arguments: str) -> None:
+        stall = MAINTENANCE_STALL_SECONDS if patience_seconds else 0.0
+        self._despite_locks(partial(self.restic.run, what, *arguments, stall_seconds=stall), patience_seconds)
+
+    def _despite_locks(
+        self, work: Callable[[], T], seconds: float, tick: Tick = lambda: None, *, ends_dead_locks: bool = False
+    ) -> T:
+        """restic's `unlock` removes the locks of this host's dead processes, but those of others only after 30 minutes.
+
+        `ends_dead_locks` is for work that only an exclusive lock keeps out, so there is no other lock to harm."""
+        locks, unchanged, deadline = b"", Deadline(DEAD_LOCK_SECONDS), Deadline(seconds)
+        while True:
+            try:
+                return work()
+            except RepositoryError as error:
+                if error.reason != "locked" or deadline.has_passed:
+                    raise
+            self.restic.run("unlock", "unlock")
+            before, locks = locks, self.restic.run("read", "--no-lock", "list", "locks").strip()
+            if not set(before.split()) & set(locks.split()):
+                unchanged.restart(DEAD_LOCK_SECONDS)
+            elif ends_dead_locks and unchanged.has_passed:
+                self.restic.run("unlock", "unlock", "--remove-all")
+            else:
+                time.sleep(5.0)
+            tick()
+
+    # --- reading ---------------------------------------------------------------------------------------
+
+    def start_reading(self, stored: Base | Segment, into: Stream) -> Child:
+        """restic checks the hash of all that it reads. End it with `restic.finish`."""
+        snapshot, kind = (stored.copy, Copy) if isinstance(stored, Base) else (stored.snapshot, Segment)
+        return self.restic.start("--no-lock", "dump", snapshot, f"/{_FILES[kind]}", stdout=into)
+
+    def fetch(self, segments: Sequence[Segment], tick: Tick = lambda: None) -> Iterator[IO[bytes]]:
+        """Yield each segment as a temporary file, and fetch the next one meanwhile. It may have grown since."""
+        with contextlib.ExitStack() as stack:
+            under_way: collections.deque[tuple[contextlib.ExitStack, IO[bytes], Child]] = collections.deque()
+            for at, segment in enumerate(segments):
+                for one in segments[at + len(under_way) : at + 2]:
+                    require_room(self._scratch, one.bytes)
+                    its = stack.enter_context(contextlib.ExitStack())
+                    file = its.enter_context(tempfile.TemporaryFile(dir=self._scratch))
+                    under_way.append((its, file, its.enter_context(self.start_reading(one, file))))
+                its, ready, child = under_way.popleft()
+                with its:
+                    self._complete(segment, ready, child, tick)
+                    yield ready
+
+    def _complete(self, segment: Segment, file: IO[bytes], child: Child, tick: Tick) -> None:
+        what = f"read the segment {segment.snapshot[:8]} from"
+        try:
+            self.restic.finish(child, what, tick)
+        except RepositoryError:  # maintenance may have replaced the snapshot, or moved its data
+            file.truncate(0)
+            file.seek(0, 2)
+            with self.start_reading(self.catalog().grown(segment), file) as again:
+                self.restic.finish(again, what, tick)
+        if file.seek(0, 2) < segment.bytes:
+            raise RepositoryError(f"the segment {segment.snapshot[:8]} is incomplete", reason="repository")

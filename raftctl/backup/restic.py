@@ -1,0 +1,118 @@
+"""Run restic 0.14 or later on the repository. Every call raises RepositoryError or HostError.
+
+https://restic.readthedocs.io/en/stable/075_scripting.html"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from raftctl.backup.programs import STALL_SECONDS, Child, Stream, Tick, in_memory
+from raftctl.errors import HostError, RefusedError
+from raftctl.member_files.backup import BackupSettings
+
+# Exit codes tell these apart only from restic 0.17 on.
+_REASONS: Final = {
+    "wrong password": ("wrong-password", "check backup.password_file"),
+    "already locked": ("locked", "try again when its maintenance has ended"),
+    "Is there a repository": ("no-repository", "check backup.repository; `raftctl bootstrap` creates a new one"),
+}
+_OTHERWISE: Final = "repository", "check that the repository can be reached and has room; `restic check` finds damage"
+_STALLED: Final = "stalled", "check that the repository can be reached and has room"
+_INHERITED: Final = re.compile(r"PATH|HOME|USER|SSH_AUTH_SOCK|SSL_CERT_.*|RAFTCTL_SANDBOX_.*|(?i:.*_proxy)")
+_LOGIN: Final = re.compile(r"(://[^/:@]*:)([^/]*)@")
+_SECRET_NAME: Final = re.compile(r"KEY|SECRET|PASS|TOKEN|SAS|CREDENTIAL", re.IGNORECASE)
+
+
+class RepositoryError(RefusedError):
+    """restic has failed. `reason` is one of `wrong-password`, `locked`, `no-repository`, `stalled` and `repository`."""
+
+
+def shown(repository: str) -> str:
+    """Return the name of a repository without the password that a URL may have."""
+    return _LOGIN.sub(r"\1***@", repository)
+
+
+class Restic:
+    """`scratch` is a private directory for the cache. Readers take no lock, so they write nothing to the repository."""
+
+    def __init__(self, settings: BackupSettings, scratch: Path, *, stall_seconds: float = STALL_SECONDS) -> None:
+        self.stall_seconds = stall_seconds
+        self._settings = settings
+        self._scratch = scratch
+
+    def start(self, *arguments: str, stdin: Stream = subprocess.DEVNULL, stdout: Stream) -> Child:
+        settings = self._settings
+        environment = {
+            **{name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)},
+            "RESTIC_CACHE_DIR": str(self._scratch / "cache"),
+            "TMPDIR": str(self._scratch),
+            **{name: value.reveal() for name, value in settings.environment.items()},
+            "RESTIC_REPOSITORY": settings.repository.reveal(),
+            "RESTIC_PASSWORD": settings.password.reveal(),
+        }
+        argv = [settings.restic, "--quiet", *arguments]
+        # After SIGINT, it removes its lock.
+        return Child(argv, environment=environment, stdin=stdin, stdout=stdout, ending=signal.SIGINT)
+
+    def finish(self, child: Child, what: str, tick: Tick = lambda: None, *, stall_seconds: float = 0.0) -> None:
+        """Wait for its end. `what` completes "cannot ..."."""
+        try:
+            if child.wait(tick, stall_seconds or self.stall_seconds) == 0:
+                return
+            causes, otherwise = [], _OTHERWISE
+        except HostError as error:
+            causes, otherwise = [str(error)], _STALLED
+        errors = self._masked(child.errors)
+        reason, hint = next((found for words, found in _REASONS.items() if words in errors), otherwise)
+        causes += _complaints(errors)
+        where = shown(self._settings.repository.reveal())
+        causes = causes or [f"restic ended with status {child.process.returncode}"]
+        raise RepositoryError(f"cannot {what} the repository {where}", reason=reason, causes=causes, hint=hint)
+
+    def run(
+        self,
+        what: str,
+        *arguments: str,
+        stdin: Stream = subprocess.DEVNULL,
+        tick: Tick = lambda: None,
+        stall_seconds: float = 0.0,
+    ) -> bytes:
+        """Return restic's output."""
+        with in_memory() as output, self.start(*arguments, stdin=stdin, stdout=output) as child:
+            self.finish(child, what, tick, stall_seconds=stall_seconds)
+            output.seek(0)
+            return output.read()
+
+    def identity(self) -> str:
+        """Return the id that the repository got when it was created."""
+        return str(msgspec.json.decode(self.run("open", "--no-lock", "--no-cache", "cat", "config"))["id"])
+
+    def create(self) -> None:
+        self.run("create", "init")
+
+    def _masked(self, text: str) -> str:
+        settings = self._settings
+        secrets = [value.reveal() for name, value in settings.environment.items() if _SECRET_NAME.search(name)]
+        for secret in (*secrets, *(found[1] for found in _LOGIN.findall(settings.repository.reveal()))):
+            text = text.replace(secret, "***") if secret else text
+        return text
+
+
+def _complaints(errors: str) -> Sequence[str]:
+    """Return the last lines that say something: no stack trace, and the text of a message in JSON."""
+    lines = []
+    for line in errors.splitlines():
+        try:
+            lines += str(msgspec.json.decode(line)["message"]).splitlines()[:1]
+        except (msgspec.DecodeError, KeyError, TypeError):
+            if " " in line.strip() and not line.startswith(("\t", "Is there a repository")):
+                lines.append(line.strip())
+    return ["".join(filter(str.isprintable, line.removeprefix("Fatal: ")))[:300] for line in dict.fromkeys(lines)][-3:]

@@ -1,0 +1,253 @@
+"""Choose the point of a restore, and build a copy of the data at that point.
+
+The copy proves itself: afterwards its `gtid_executed` is exactly the planned set (rule R19)."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from raftctl.backup.aside import Aside, Mysqld, Progress
+from raftctl.backup.catalog import Catalog, Piece, Route, Segment, timestamp
+from raftctl.backup.programs import require_room
+from raftctl.backup.repository import Repository
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import RefusedError
+from raftctl.mysql import copies
+from raftctl.mysql.binlog.reader import has
+from raftctl.mysql.binlog.segments import GTIDCollector, Logged, copy_from_segment, transactions
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.version import ServerVersion
+
+_LIST: Final = "`raftctl backup list` shows what can be restored"
+_MARK: Final = "raftctl-restore.json"
+# After a crash the copy is built anew, so nothing has to be durable before the shutdown.
+_REPLAYING: Final = (
+    *("--server-id=4294967295", "--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=OFF"),
+    *("--loose-replica-parallel-type=LOGICAL_CLOCK", "--replica-preserve-commit-order=OFF"),
+    *("--log-bin-trust-function-creators=ON",),
+    *("--performance-schema-instrument=%=OFF", "--innodb-log-writer-threads=OFF"),
+)
+
+
+class Target(msgspec.Struct, frozen=True, kw_only=True):
+    """What the cluster had at `time`, or just before the transaction `before`. With neither, its newest state.
+
+    `history` and `base`, if given, are names from `raftctl backup list`."""
+
+    time: float | None = None
+    before: GTIDSet = GTIDSet()
+    history: str = ""
+    base: str = ""
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """`time`: when the cluster had that state. `left_out`: what its history has archived after it."""
+
+    route: Route
+    time: float
+    left_out: GTIDSet
+
+    @property
+    def warnings(self) -> list[str]:
+        names = ", ".join(self.route.base.emptied)
+        return [f"tables that do not use InnoDB lack the rows from before the base backup: {names}"] if names else []
+
+
+def plan_restore(repository: Repository, target: Target) -> Plan:
+    """Changes nothing. Raises RaftctlError."""
+    catalog = repository.catalog()
+    current = catalog.current()
+    if current is None or not catalog.bases():
+        raise RefusedError("the repository has no base backup of this cluster", reason="no-backup", hint=_LIST)
+    if target.history and target.history not in catalog.histories:
+        raise RefusedError(f"the repository has no history {target.history}", reason="unknown-history", hint=_LIST)
+    newest_first = sorted(catalog.histories.values(), key=lambda one: (one is current, one.began), reverse=True)
+    histories = [target.history] if target.history else [one.history for one in newest_first]
+    if target.before:
+        history, gtids, time = _before(repository, catalog, histories, target.before)
+    elif target.time is not None:
+        (history, gtids), time = _at(repository, catalog, histories, target.time), target.time
+    else:
+        history, gtids = histories[0], catalog.newest(histories[0])
+        time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
+    if route := catalog.route(history, gtids, base_id=target.base):
+        return Plan(route=route, time=time, left_out=catalog.newest(history) - gtids)
+    if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
+        text, reason = "the archive lacks transactions between the base backup and that point", "archive-gap"
+    else:
+        text, reason = f"no base backup {target.base} is from before that point".replace("  ", " "), "outside-window"
+    raise RefusedError(text, reason=reason, causes=_reach(catalog), hint=_LIST)
+
+
+def _reach(catalog: Catalog) -> list[str]:
+    windows = sorted((one for name in catalog.histories for one in catalog.windows(name)), key=lambda one: one.first)
+    return [
+        f"history {one.history} reaches from {timestamp(one.first)} to {timestamp(one.last)}" for one in windows[-5:]
+    ]
+
+
+def _at(repository: Repository, catalog: Catalog, histories: Sequence[str], time: float) -> tuple[str, GTIDSet]:
+    windows = {name: one for name in histories for one in catalog.windows(name) if one.first <= time <= one.last}
+    if not windows:
+        text = f"{timestamp(time)} is outside of what can be restored"
+        raise RefusedError(
+            text, reason="outside-window", causes=_reach(catalog), hint="choose another time, or --latest"
+        )
+    if len(windows) > 1:
+        text = f"at {timestamp(time)} the cluster had several histories: {', '.join(windows)}"
+        raise RefusedError(text, reason="ambiguous", causes=_reach(catalog), hint="choose one with --history")
+    ((history, window),) = windows.items()
+    # Go on until a later commit shows: a primary that was being replaced may have called its segment complete too soon.
+    reachable = [one for one in catalog.segments(history) if one.gtids and catalog.start_of(one) <= window.gtids]
+    later = [one for one in reachable if max(one.to, one.last) >= time]
+    found = _up_to(repository, catalog, later, lambda one: one.time > time)
+    return history, found[0] if found else window.gtids
+
+
+def _before(
+    repository: Repository, catalog: Catalog, histories: Sequence[str], gtid: GTIDSet
+) -> tuple[str, GTIDSet, float]:
+    """If histories have used the same GTID, it means the transaction of the newest."""
+    for history in histories:
+        segments = [piece.segment for piece in catalog.pieces(history) if gtid <= piece.gtids][:1]
+        if found := _up_to(repository, catalog, segments, lambda one: has(gtid, one.gtid)):
+            return history, found[0], found[1].time
+    hint = "`raftctl backup find` shows what it has; a transaction needs up to backup.archive_interval to get there"
+    raise RefusedError(f"the archive has no transaction {gtid}", reason="unknown-gtid", hint=hint)
+
+
+def _up_to(
+    repository: Repository, catalog: Catalog, segments: Sequence[Segment], is_end: Callable[[Logged], bool]
+) -> tuple[GTIDSet, Logged] | None:
+    """Return the state before the first transaction that `is_end`, and that transaction."""
+    for segment in segments:
+        passed = GTIDCollector()
+        for file in repository.fetch([segment]):
+            for one in transactions(file):
+                if is_end(one):
+                    return catalog.start_of(segment) | (passed.gtids & segment.gtids), one
+                passed.add(one.gtid)
+    return None
+
+
+# --- building the copy --------------------------------------------------------------------------------
+
+
+def require_fit(route: Route, mysqld: Mysqld, directory: Path, options: Sequence[str] = ()) -> None:
+    """Raise RefusedError if this mysqld cannot open the backup, or `directory` has no room for it."""
+    base, made_by = route.base, ServerVersion.parse(route.base.mysql)
+    if not mysqld.version.can_open(made_by):
+        text = f"MySQL {mysqld.version} cannot open a backup of MySQL {made_by}"
+        raise RefusedError(text, reason="mysql-version", hint=f"restore on a host that has MySQL {made_by}")
+    if base.needs_keys and mysqld.keyring is None and not options:
+        text = f"the backup has encrypted tables, whose keys are in the keyring of {base.member}"
+        raise RefusedError(text, reason="no-keyring", hint="restore on a member that has that keyring")
+    logs = [piece.segment.bytes for piece in route.pieces]  # an estimate: how much the data grow is unknown
+    require_room(directory, base.bytes + max(logs, default=0) + min(sum(logs), 1 << 30), hint="choose a larger disk")
+
+
+def is_unfinished(aside: Aside) -> bool:
+    """Whether an interrupted `build` has left this directory."""
+    return aside.read(aside.directory / _MARK) == b"{}"
+
+
+def is_built(aside: Aside, route: Route) -> bool:
+    """Whether `build` has proven the copy in this directory."""
+    return aside.read(aside.directory / _MARK) == _proof(route)
+
+
+def _proof(route: Route) -> bytes:
+    return msgspec.json.encode({"history": route.history, "gtid_executed": str(route.gtids)})
+
+
+def build(
+    repository: Repository,
+    route: Route,
+    aside: Aside,
+    progress: Progress,
+    *,
+    options: Sequence[str] = (),
+    then: Callable[[Connection], object] = lambda _: None,
+) -> None:
+    """Replace all in `aside` with the state of `route`. Its server has shut down afterwards.
+
+    `options`: further ones for mysqld. `then` runs on the proven copy. Raises RaftctlError and OSError."""
+    aside.create()
+    with aside.new_file(aside.directory / _MARK) as mark:
+        mark.write(b"{}")
+    require_fit(route, aside.mysqld, aside.directory, options)
+    _unpack(repository, route, aside, progress)
+    progress("starting a server on the copy", None)
+    with aside.running([*route.base.options, *_replay_options(route), *options]) as conn:
+        _require_state(conn, route.base.gtids, "the base backup")
+        _replay(repository, route.pieces, aside, conn, progress)
+        _require_state(conn, route.gtids, "the restored copy")
+        then(conn)
+        progress("writing the copy to disk", None)
+    with aside.new_file(aside.directory / _MARK) as mark:
+        mark.write(_proof(route))
+
+
+def _unpack(repository: Repository, route: Route, aside: Aside, progress: Progress) -> None:
+    def tick() -> None:
+        require_room(aside.directory)
+        progress("fetching the base backup", min((restic.moved("w") or 0) / max(route.base.bytes, 1), 1.0))
+
+    with aside.tar(packs=False) as (_, pipe), repository.start_reading(route.base, pipe) as restic:
+        tick()
+        repository.restic.finish(restic, f"read the base backup {route.base.copy[:8]} from", tick)
+    aside.sync()
+
+
+def _replay_options(route: Route) -> list[str]:
+    """A member's mysqld may run on this host: take a quarter of the memory that is left."""
+    if not route.pieces:
+        return []
+    free = re.search(r"MemAvailable: *(\d+)", Path("/proc/meminfo").read_text())
+    logs = sum(piece.segment.bytes for piece in route.pieces)
+    pool = max(min(int(free[1]) << 8 if free else 0, route.base.bytes + logs, 64 * logs), 128 << 20)
+    return [
+        *_REPLAYING,
+        f"--innodb-buffer-pool-size={pool}",
+        f"--loose-innodb-redo-log-capacity={min(max(2 * logs, 100 << 20), 1 << 30)}",
+        f"--replica-parallel-workers={min(2 * (os.cpu_count() or 1), 16)}",
+        *(["--replica-exec-mode=IDEMPOTENT"] if route.base.emptied else []),  # it would not find their rows
+    ]
+
+
+def _replay(
+    repository: Repository, pieces: Sequence[Piece], aside: Aside, conn: Connection, progress: Progress
+) -> None:
+    """Give each piece to MySQL's parallel applier, as a relay log with nothing else in it."""
+    assert aside.server is not None
+    total, done = sum(piece.gtids.count() for piece in pieces), 0
+    relay_log = aside.data / f"relay-{copies.CHANNEL}.000001"
+    progress("replaying the archive", 0.0)
+    for piece, file in zip(pieces, repository.fetch([piece.segment for piece in pieces]), strict=True):
+        require_room(aside.directory, piece.segment.bytes)
+        with aside.new_file(relay_log) as out, aside.new_file(relay_log.with_suffix(".index")) as index:
+            index.write(f"./{relay_log.name}\n".encode())
+            if missing := piece.gtids - copy_from_segment(file, out, piece.gtids):
+                raise RefusedError(f"the segment {piece.segment.snapshot[:8]} lacks {missing}", reason="archive-gap")
+        copies.begin_replay(conn, relay_log.name)
+        done += piece.gtids.count()
+        for _ in aside.server.watch(copies.LONG_SECONDS, every=0.0):
+            left = copies.left_to_replay(conn, piece.gtids, wait_seconds=0.5).count()
+            progress("replaying the archive", (done - left) / total)
+            require_room(aside.directory)
+            if not left:
+                break
+        copies.end_replay(conn)
+
+
+def _require_state(conn: Connection, planned: GTIDSet, what: str) -> None:
+    if (found := variables.gtid_executed(conn)) != planned:
+        causes = [f"it {how} {gtids}" for how, gtids in (("lacks", planned - found), ("has", found - planned)) if gtids]
+        raise RefusedError(f"{what} does not have the planned transactions", reason="not-proven", causes=causes)

@@ -1,0 +1,183 @@
+"""Start this member's backup jobs, tell them what the cluster has committed, and report how they do.
+
+The jobs are processes outside the controller's unit. Nothing here waits for them or for the repository."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import sys
+import time
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from raftctl.backoff import Backoff
+from raftctl.backup.link import LINE_BYTES_MAX, SOCKET, Message
+from raftctl.cluster.backups import BackupReport, Duty, JobStatus, Order, Schedule, Summary
+from raftctl.cluster.codec import from_json, to_json
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MemberReport
+from raftctl.controller.watchers.base import Watcher
+from raftctl.errors import HostError, UsageError
+from raftctl.hosts.job_launcher import launch
+from raftctl.hosts.services import SystemdServices
+from raftctl.member_files.backup import BackupSettings, load_settings
+from raftctl.member_files.layout import HostLayout
+from raftctl.planner.backup_duties import lineage_of, order_for
+
+logger = logging.getLogger(__name__)
+
+SILENCE_SECONDS: Final = 30.0  # until a job counts as dead, or as not started
+SETTLE_SECONDS: Final = 1.0  # after a change of primary, the processors are the cluster's
+MAINTENANCE_SECONDS: Final = 25 * 3600.0  # at the latest; it also follows each scheduled base backup
+_PAUSES: Final = {Duty.ARCHIVE: (2.0, 60.0), Duty.BASE: (15.0, 3600.0)}
+
+
+@dataclasses.dataclass
+class _Job:
+    pauses: Backoff
+    status: JobStatus = dataclasses.field(default_factory=JobStatus)
+    heard_at: float = 0.0
+    wanted_since: float | None = None
+
+
+class BackupWatch(Watcher):
+    """`settings` is None while backups are off. `bootstrap` restarts the controller when it changes them."""
+
+    what = "looking after backups"
+    pause_seconds = 0.5
+
+    def set_up(self) -> None:
+        self._layout = HostLayout(str(self._context.directory.parent))
+        self._since, self._problem = time.time(), ""
+        self._jobs = {duty: _Job(Backoff(*_PAUSES[duty]), heard_at=self._context.clock()) for duty in Duty}
+        self._told: Summary | None = None  # by this host's archiver
+        self.summary: Summary | None = None
+        self.settings: BackupSettings | None = None
+        try:
+            self.settings = load_settings(self._layout.backup)
+        except UsageError as error:
+            self._problem = f"{error}; {error.hint}"
+
+    @property
+    def report(self) -> BackupReport | None:
+        if self.settings is None and not self._problem:
+            return None
+        broken = JobStatus(error=self._problem) if self._problem else None
+        return BackupReport(
+            now=time.time(),
+            since=self._since,
+            schedule=self.settings.schedule if self.settings else Schedule(),
+            interval_seconds=self.settings.archive_interval_seconds if self.settings else 60.0,
+            summary=self.summary,
+            archive=broken or self._jobs[Duty.ARCHIVE].status,
+            base=broken or self._jobs[Duty.BASE].status,
+        )
+
+    async def run(self) -> None:
+        while self.settings is not None:
+            try:
+                server = await asyncio.start_unix_server(
+                    self._serve, self._context.directory / SOCKET, limit=LINE_BYTES_MAX
+                )
+            except OSError as error:  # backups must not end the controller
+                self._problem = f"cannot create {self._context.directory / SOCKET}: {error}"
+                await asyncio.sleep(SILENCE_SECONDS)
+            else:
+                self._problem = ""
+                with contextlib.closing(server):
+                    await super().run()
+
+    async def check(self) -> None:
+        order, now = self._order(), self._context.clock()
+        self._learn(order.summary)
+        for duty, job in self._jobs.items():
+            if job.status.runs and now - job.heard_at > SILENCE_SECONDS:
+                self._ended(job, f"the {duty} job does not answer; see `journalctl -u raftctl-{duty}`")
+            if job.status.runs:
+                continue
+            if duty not in order.duties or not self._is_due(duty, now):
+                job.wanted_since = None
+                if duty is Duty.ARCHIVE and order.executed is not None:
+                    job.status = JobStatus()
+                continue
+            job.wanted_since = job.wanted_since or now
+            if now - job.wanted_since >= SETTLE_SECONDS and job.pauses.is_due(now):
+                await self._start(duty, job)
+
+    def _is_due(self, duty: Duty, now: float) -> bool:
+        if duty is Duty.ARCHIVE:
+            return True
+        if self.summary is None or self.settings is None:
+            return False
+        job = self._jobs[duty]
+        needs_maintenance = now - job.heard_at > MAINTENANCE_SECONDS or job.status.is_maintaining
+        return needs_maintenance or self.summary.is_base_due(self.settings.schedule, time.time())
+
+    async def _start(self, duty: Duty, job: _Job) -> None:
+        job.status, job.heard_at = replace(job.status, runs=True), self._context.clock()
+        argv = [sys.executable, "-m", "raftctl", "controller", f"backup-{duty}", "--config", self._layout.config]
+        try:
+            await self._in_thread(launch, duty, argv, isinstance(self._context.services, SystemdServices))
+        except HostError as error:
+            self._ended(job, f"cannot start the {duty} job: {error}")
+
+    def _ended(self, job: _Job, error: str) -> None:
+        job.status = replace(job.status, runs=False, error=error)
+        job.wanted_since = None
+        if error:
+            job.pauses.failed(self._context.clock())
+        else:
+            job.pauses.reset()
+
+    def _order(self) -> Order:
+        context, state = self._context, self._context.log.state
+        reports: Mapping[str, MemberReport] = {}
+        if self._mysqld.confirmed:  # else the state may name a primary of long ago
+            reports = {name: one for name, one in context.reports().items() if context.hears(name)}
+            reports = {**reports, context.me: replace(self._report, backup=self.report)}
+        return order_for(context.me, state, reports, lineage_of(state, context.cluster_id))
+
+    def _learn(self, summary: Summary | None) -> None:
+        before, self.summary, base = self.summary, summary or self.summary, self._jobs[Duty.BASE]
+        if before and summary and (summary.last_backup or 0) > (before.last_backup or 0) and not base.status.runs:
+            base.status, base.heard_at = JobStatus(changed_at=base.status.changed_at), self._context.clock()
+            base.pauses.reset()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        last: Message | None = None
+        try:
+            while line := await reader.readline():
+                self._heard(last := from_json(line, Message))
+                writer.write(to_json(self._order()) + b"\n")
+                await writer.drain()
+        except (OSError, ValueError, msgspec.DecodeError, asyncio.CancelledError):
+            pass  # for a cancelled handler, Python 3.11's asyncio would log a traceback
+        finally:
+            writer.close()
+            if last is not None and last.duty and last.status.runs:
+                self._ended(self._jobs[last.duty], f"the {last.duty} job was killed")
+
+    def _heard(self, message: Message) -> None:
+        if message.duty is None:
+            return
+        job, status, summary = self._jobs[message.duty], message.status, message.summary
+        if status.error and status.error != job.status.error:
+            logger.warning("the %s job has failed: %s", message.duty, status.error)
+        job.status = replace(status, changed_at=status.changed_at or job.status.changed_at)
+        job.heard_at = self._context.clock()
+        if not status.runs:
+            self._ended(job, status.error)
+        if summary is not None and summary != self._told:
+            if summary.has_gap and not (self.summary and self.summary.has_gap):
+                self._context.history.add(
+                    Event.ARCHIVE_GAP, "the archive lacks transactions; a new base backup follows"
+                )
+            self._told = summary
+            self._learn(summary)
+            job.pauses.reset()

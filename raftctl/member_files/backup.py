@@ -1,0 +1,59 @@
+"""Read and write `backup.json`, which has a host's settings for backups, and the repository's secrets.
+
+It is a file of its own, because raftctl 1.0.0 refuses unknown keys in `controller.yaml` and `secrets.json`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from raftctl import __version__
+from raftctl.cluster.backups import Schedule
+from raftctl.cluster.codec import first_look
+from raftctl.errors import UsageError
+from raftctl.formats import FORMAT, require_readable
+from raftctl.secret import Secret
+
+
+class BackupSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """`repository`: as restic names it; a URL may hold a password. `environment`: further variables for restic.
+
+    `work_dir`: where mysqld's user may make a copy of the data. `restic`: the program."""
+
+    cluster: str
+    repository: Secret
+    password: Secret
+    environment: dict[str, Secret] = {}
+    schedule: Schedule = Schedule()
+    keep_seconds: float = 14 * 86400.0
+    archive_interval_seconds: float = 60.0
+    work_dir: str = "/var/lib/mysql-files"
+    restic: str = "restic"
+
+
+def dump_settings(settings: BackupSettings) -> bytes:
+    """Return the content of the file. It must have the mode 0600."""
+    fields = msgspec.to_builtins(settings, enc_hook=Secret.reveal)
+    return msgspec.json.encode({"format": FORMAT, "written_by": __version__} | fields)
+
+
+def parse_settings(data: bytes, *, name: str) -> BackupSettings:
+    """Raises UsageError."""
+    try:
+        require_readable(msgspec.json.decode(data), name=name)
+        with first_look:
+            return msgspec.json.decode(data, type=BackupSettings, dec_hook=lambda _, text: Secret(str(text)))
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        raise UsageError(f"{name} is damaged", hint="run `raftctl bootstrap`") from None
+
+
+def load_settings(path: str) -> BackupSettings | None:
+    """Return None if backups are off: the file is empty, or does not exist. Raises UsageError."""
+    try:
+        data = Path(path).read_bytes()
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise UsageError(f"cannot read {path}: {error.strerror}", hint="check its owner and its disk") from None
+    return parse_settings(data, name=path) if data else None

@@ -1,0 +1,153 @@
+"""The SQL of backups: copy a member's data directory, and work on a server that runs on such a copy.
+
+All raises MySQLError. https://dev.mysql.com/doc/refman/8.4/en/clone-plugin-local.html"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import MySQLError
+from raftctl.mysql.accounts import NO_EXPIRY_OR_HISTORY, stored_form
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.secret import Secret
+
+RESTORE_USER: Final = "raftctl_restore"  # exists only on a copy, and only while raftctl works on it
+CHANNEL: Final = "restore"
+LONG_SECONDS: Final = 48 * 3600.0  # for one statement that reads all the data
+
+# What the data were made with, and what decides the result of a statement that is logged as text.
+_OF_THE_DATA: Final = (
+    *("lower_case_table_names", "innodb_page_size", "innodb_data_file_path", "character_set_server"),
+    *("collation_server", "partial_revokes", "innodb_default_row_format", "innodb_file_per_table"),
+    *("innodb_strict_mode", "default_storage_engine", "ngram_token_size", "innodb_ft_min_token_size"),
+    *("innodb_ft_max_token_size", "innodb_ft_enable_stopword", "restrict_fk_on_non_standard_key"),
+    *("automatic_sp_privileges", "innodb_native_foreign_keys"),
+)
+_OF_THE_HOST: Final = (
+    *("basedir", "plugin_dir", "lc_messages_dir", "character_sets_dir", "innodb_use_native_aio", "mecab_rc_file"),
+    *("keyring_vault_config", "keyring_okv_conf_dir"),
+)
+_PLUGINS: Final = """SELECT PLUGIN_LIBRARY, PLUGIN_TYPE FROM information_schema.PLUGINS
+WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_LIBRARY IS NOT NULL"""
+_TABLES: Final = """
+SELECT TABLE_SCHEMA AS db, TABLE_NAME AS name, ENGINE AS engine FROM information_schema.TABLES
+WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA <> 'performance_schema' AND (TABLE_SCHEMA, ENGINE) <> ('mysql', 'CSV')
+"""
+_APPLIER_ERRORS: Final = """
+SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER
+UNION ALL
+SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_applier_status_by_coordinator WHERE LAST_ERROR_NUMBER
+"""
+
+
+class Keyring(NamedTuple):
+    """A member's keyring. `plugin` is "" for a component. `file` is "" if a key server has the keys."""
+
+    plugin: str
+    file: str
+    datadir: str
+    plugin_dir: str
+
+
+class Setup(NamedTuple):
+    """The options that another mysqld needs for a copy of this server's `data`, and on its `host`."""
+
+    data: tuple[str, ...]
+    host: tuple[str, ...]
+    keyring: Keyring | None
+
+
+class Table(NamedTuple):
+    db: str
+    name: str
+    engine: str
+
+    def __str__(self) -> str:
+        return f"{self.db}.{self.name}"
+
+
+def read_setup(conn: Connection) -> Setup:
+    values = variables.pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.global_variables")
+    # CLONE puts all files into one directory. With the member's paths, the other mysqld would write to its files.
+    values["innodb_data_file_path"] = re.sub(r"[^;]*/", "", values["innodb_data_file_path"])
+    data, host = (
+        [f"--loose-{n}={values[n]}" for n in names if values.get(n)] for names in (_OF_THE_DATA, _OF_THE_HOST)
+    )
+    plugins = variables.pairs(conn, _PLUGINS)
+    data += [f"--plugin-load-add={name}" for name, kind in plugins.items() if kind in ("FTPARSER", "AUTHENTICATION")]
+    component = variables.pairs(
+        conn, "SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status"
+    )
+    plugin = next((name for name, kind in plugins.items() if kind == "KEYRING"), "")
+    file = values.get("keyring_file_data") or component.get("Data_file", "")
+    keyring = Keyring(plugin, file, values["datadir"], values["plugin_dir"]) if plugin or component else None
+    return Setup(tuple(data), tuple(host), keyring)
+
+
+def clone_into(conn: Connection, directory: Path) -> None:
+    conn.execute("CLONE LOCAL DATA DIRECTORY = %s", (str(directory),), timeout=LONG_SECONDS)
+
+
+# --- on the copy --------------------------------------------------------------------------------------
+
+
+def forget_source(conn: Connection) -> None:
+    """Remove the member's replication channels, with their password and the names of its relay logs."""
+    for table in ("slave_master_info", "slave_relay_log_info", "slave_worker_info"):
+        conn.execute(f"TRUNCATE TABLE mysql.{table}")
+
+
+def tables(conn: Connection) -> list[Table]:
+    return [Table(**row) for row in conn.query(_TABLES, timeout=LONG_SECONDS)]
+
+
+def needs_keys(conn: Connection) -> bool:
+    sql = "SELECT COUNT(*) FROM information_schema.INNODB_TABLESPACES WHERE ENCRYPTION = 'Y'"
+    return bool(conn.scalar(sql, timeout=LONG_SECONDS))
+
+
+def check_table(conn: Connection, table: Table) -> None:
+    """Read all pages of all its indexes."""
+    name = ".".join(f"`{part.replace('`', '``')}`" for part in table[:2])
+    rows = conn.query(f"CHECK TABLE {name} QUICK", timeout=LONG_SECONDS)
+    texts = [row["Msg_text"] for row in rows]
+    if texts[-1] != "OK" and not any("discarded" in text for text in texts):
+        raise MySQLError(f"the table {table} is damaged: {'; '.join(texts)}")
+
+
+def account_statements(password: Secret) -> str:
+    """Return the content of an `init_file` that lets raftctl in, whatever accounts the copy has."""
+    account = f"{RESTORE_USER}@localhost"
+    login = f"IDENTIFIED WITH caching_sha2_password AS '{stored_form(password).reveal()}' {NO_EXPIRY_OR_HISTORY}"
+    grant = f"GRANT ALL ON *.* TO {account} WITH GRANT OPTION"
+    return f"DROP USER IF EXISTS {account};\nCREATE USER {account} {login};\n{grant};\n"
+
+
+def drop_account(conn: Connection) -> None:
+    conn.execute(f"DROP USER IF EXISTS {RESTORE_USER}@localhost")
+
+
+def begin_replay(conn: Connection, relay_log: str) -> None:
+    """Apply a relay log. The index of CHANNEL must list it. No receiver starts, so the host is only a name."""
+    source = "SOURCE_HOST = 'archive.invalid', SOURCE_AUTO_POSITION = 0, RELAY_LOG_FILE = %s, RELAY_LOG_POS = 4"
+    conn.execute(f"CHANGE REPLICATION SOURCE TO {source} FOR CHANNEL %s", (f"./{relay_log}", CHANNEL))
+    conn.execute("START REPLICA SQL_THREAD FOR CHANNEL %s", (CHANNEL,))
+
+
+def left_to_replay(conn: Connection, gtids: GTIDSet, *, wait_seconds: float) -> GTIDSet:
+    """Raises MySQLError if the applier has stopped."""
+    conn.execute("DO WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(gtids), wait_seconds))
+    if conn.scalar("SELECT SERVICE_STATE FROM performance_schema.replication_applier_status") != "ON":
+        raise MySQLError(f"the replay has stopped: {conn.scalar(_APPLIER_ERRORS) or 'MySQL gives no reason'}")
+    return gtids - variables.gtid_executed(conn)
+
+
+def end_replay(conn: Connection) -> None:
+    """Remove the channel and its relay log, which the repository has."""
+    conn.execute("STOP REPLICA FOR CHANNEL %s", (CHANNEL,))
+    erase(conn, clear(NOTHING), "RESET REPLICA ALL FOR CHANNEL %s", (CHANNEL,))

@@ -1,0 +1,117 @@
+"""Decide who archives the binary log, who makes base backups, and which transactions these may hold (rule R19).
+
+The primary archives: its binary log is what the cluster has committed. While it cannot, one replica after the other
+tries. Each member decides from the Raft log and the reports that it gets. They need not agree: the archive is indexed
+by GTID, so two archivers only store some transactions twice."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+from typing import Final
+
+from raftctl.cluster.backups import BackupReport, Duty, Lineage, Order, Summary
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
+
+Reports = Mapping[str, MemberReport]  # only of the members that answer
+
+_NEEDS_NO_DONOR: Final = (MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.DOWN)
+
+
+def lineage_of(state: ClusterState, cluster_id: str) -> Lineage:
+    losses = (e.epoch for e in state.history if e.kind == Event.LOSS_ACCEPTED and "failover" in e.detail)
+    founded = next((entry.at_ms for entry in state.history if entry.kind == Event.INIT_CLUSTER), 0)
+    return Lineage(cluster_id=cluster_id, founded=founded, branch=state.branch, loss_epoch=max(losses, default=0))
+
+
+def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) -> Order:
+    executed = _executed(state, reports)
+    archivers = _with_backups([state.primary, *_whole_replicas(state, reports)], reports)
+    duties = {Duty.BASE} if base_member(state, reports) == me else set()
+    for name, told in archivers.items():
+        if name == me:
+            duties.add(Duty.ARCHIVE)
+        if not told.archive.error or told.archive.is_foreign:
+            break
+    lacking = [told.archive.lacks for told in archivers.values()]
+    is_needed = me in (state.primary, state.target) and me not in base_candidates(state, reports)
+    return Order(
+        lineage=lineage,
+        epoch=state.epoch,
+        executed=executed,
+        kept=GTIDSet() if executed is None else _kept(executed, state, reports),
+        is_primary=state.primary == me,
+        duties=frozenset(() if executed is None else duties),
+        may_copy=not is_needed and me not in state.rebuilds,
+        lost=functools.reduce(GTIDSet.__and__, lacking) if lacking else GTIDSet(),
+        changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
+        summary=newest_summary(reports),
+    )
+
+
+def newest_summary(reports: Reports) -> Summary | None:
+    """Prefer that of an archiver that works: a wrong clock must not make an old one last."""
+    told = [report.backup for report in reports.values() if report.backup]
+    known = [(one.archive.runs and not one.archive.error, one.summary) for one in told if one.summary]
+    return max(known, key=lambda pair: (pair[0], pair[1].complete_to))[1] if known else None
+
+
+def base_member(state: ClusterState, reports: Reports) -> str:
+    """Return who makes the next base backup, "" if nobody can."""
+    for name, told in _with_backups(sorted(reports), reports).items():
+        if told.base.runs:
+            return name
+    candidates = _with_backups(base_candidates(state, reports), reports)
+    return min(candidates, key=lambda name: bool(candidates[name].base.error), default="")
+
+
+def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
+    """The primary comes in only if no replica does, and none may need it as a donor: it gives one CLONE at a time."""
+    replicas = _whole_replicas(state, reports)
+    is_settled = all(report.mysql is None or report.mysql.state in _NEEDS_NO_DONOR for report in reports.values())
+    if replicas or not is_settled or state.rebuilds or state.joining or _executed(state, reports) is None:
+        return replicas
+    return [state.primary]
+
+
+def _with_backups(names: list[str], reports: Reports) -> dict[str, BackupReport]:
+    return {name: told for name in names if name in reports and (told := reports[name].backup)}
+
+
+def _whole_replicas(state: ClusterState, reports: Reports) -> list[str]:
+    """Return the replicas whose rows are the primary's. Those that are least likely to be promoted come first."""
+
+    def is_whole(report: MemberReport) -> bool:
+        mysql, seen, fitness = report.mysql, report.observation, report.fitness
+        if mysql is None or seen is None or mysql.state not in (MySQLState.REPLICA, MySQLState.PRIMARY):
+            return False
+        differs = report.errant or report.damage or mysql.incomplete or seen.by_hand.filters
+        is_unfit = fitness.unfit or fitness.unfit_as_data or fitness.missing_rows
+        return report.epoch == state.epoch and not (differs or is_unfit or seen.by_hand.delay_seconds)
+
+    others = [one for name, one in state.members.items() if name in reports and name != state.primary]
+    others = [one for one in others if one.name not in state.drains and not state.is_to_go(one.name)]
+    others.sort(key=lambda one: (one.role is MemberRole.ASYNC, -one.priority, one.name), reverse=True)
+    return [one.name for one in others if is_whole(reports[one.name])]
+
+
+def _executed(state: ClusterState, reports: Reports) -> GTIDSet | None:
+    report = reports.get(state.primary)
+    if state.phase is not Phase.STEADY or report is None or report.epoch != state.epoch or report.mysql is None:
+        return None
+    seen = report.observation
+    return seen.gtid_executed if seen and seen.writable and report.mysql.state is MySQLState.PRIMARY else None
+
+
+def _kept(executed: GTIDSet, state: ClusterState, reports: Reports) -> GTIDSet:
+    """A primary that has recovered from a crash has executed transactions that no replica has acknowledged.
+
+    If no replica's controller answers, nobody can tell. Should a failover then cut what is archived, the archive begins
+    a new history (`backup/catalog.py`)."""
+    replicas = [name for name in state.sync_set if name != state.primary]
+    if not (state.engine.traits.counts_acks and state.required_acks and any(name in reports for name in replicas)):
+        return executed
+    return executed & GTIDSet.union_of(report.on_disk for name, report in reports.items() if name != state.primary)
