@@ -1,0 +1,128 @@
+"""A mysqld and a repository, without a cluster. The test plays the controller, and runs each job itself."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import shutil
+import time
+from pathlib import Path
+from types import SimpleNamespace
+
+from raftctl.backup import base, restore
+from raftctl.backup.archiver import Archiver
+from raftctl.backup.site import Site
+from raftctl.cluster.backups import Lineage, Order, Summary
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.member_files.backup import BackupSettings
+from raftctl.secret import Secret
+from tests.support.mysql_members import MySQLMember, executed
+
+PASSWORD = "the repository's $password"
+
+
+def restic_program() -> str:
+    return shutil.which("restic") or "/tmp/restic/bin/restic"
+
+
+def settings_in(directory: Path) -> BackupSettings:
+    return BackupSettings(
+        cluster="orders",
+        repository=Secret(str(directory / "repository")),
+        password=Secret(PASSWORD),
+        work_dir=str(directory / "work"),
+        restic=restic_program(),
+    )
+
+
+def sandbox_settings(directory: Path, *, interval: str = "5s") -> tuple[str, ...]:
+    """Return what `start_stage` needs for backups in `directory`."""
+    password = directory / "password"
+    password.touch(0o600)
+    password.write_text(f"{PASSWORD}\n")
+    return (
+        f"backup.repository={directory / 'repository'}",
+        f"backup.password_file={password}",
+        f"backup.archive_interval={interval}",
+    )
+
+
+def silent(*_):
+    pass
+
+
+@dataclasses.dataclass
+class BackedUp:
+    """`member` runs the jobs. All that `primary` has executed counts as kept, except `withheld`."""
+
+    member: MySQLMember
+    directory: Path
+    primary: MySQLMember | None = None
+    withheld: GTIDSet = dataclasses.field(default_factory=GTIDSet)
+    lineage: Lineage = dataclasses.field(default_factory=lambda: Lineage(cluster_id="one", founded=1))
+    epoch: int = 1
+
+    def __post_init__(self):
+        name = self.member.name
+        self.site = Site(settings_in(self.directory), self.directory / f"scratch-{name}", SimpleNamespace(node=name))
+        self.site.connect = self.member.admin
+        self.repository = self.site.repository
+        if not (self.directory / "repository").exists():
+            self.repository.restic.create()
+        self.archiver = Archiver(self.site)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.archiver.close()
+
+    # What a job uses of its link to the controller
+    def ask(self) -> Order:
+        gtids = GTIDSet.parse(executed(self.primary or self.member))
+        return Order(
+            lineage=self.lineage,
+            epoch=self.epoch,
+            executed=gtids,
+            kept=gtids - self.withheld,
+            may_copy=True,
+            summary=Summary(archived=gtids, complete_to=time.time(), last_backup=time.time()),
+        )
+
+    def with_primary(self, _seconds) -> Order:
+        return self.ask()
+
+    def tell(self, **_):
+        pass
+
+    def sql(self, *statements) -> GTIDSet:
+        """Run them on the primary, in one session. Return their GTIDs."""
+        before = self.ask().executed
+        with (self.primary or self.member).root() as conn:
+            for statement in statements:
+                conn.execute(statement)
+        return self.ask().executed - before
+
+    def archive(self, **how):
+        at, order = time.time(), self.ask()
+        while not self.archiver.archive(order, at=at, **how):
+            pass
+
+    def back_up(self, progress=silent):
+        if self.archiver.history is None:
+            self.archive()
+        made = base.make_base(self.site, self, self.archiver.history.history, progress)
+        self.archiver.reload()
+        return made
+
+    def plan(self, **target) -> restore.Plan:
+        return restore.plan_restore(self.repository, restore.Target(**target))
+
+    def restored(self, read, progress=silent, **target):
+        """Restore aside, and return `read(connection)`."""
+        aside, found = self.site.aside("test"), []
+        with contextlib.ExitStack() as stack:
+            stack.callback(aside.remove)
+            route = self.plan(**target).route
+            restore.build(self.repository, route, aside, progress, then=lambda conn: found.append(read(conn)))
+        return found[0]
