@@ -48,7 +48,7 @@ def test_cluster_of_0_1_0_is_migrated_without_a_lost_write_or_a_restart_of_mysql
     with container_hosts(tmp_path, subnet="10.213.91") as hosts:
         for name in NAMES:
             hosts.wait_for_units(name, "mysql")
-        release.run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=600)
+        release.bootstrap(hosts.inventory)
         stage = hosts.stage()
         primary = stage.healthy_primary()
         app = "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'app-Pass.1'; GRANT ALL ON app.* TO app"

@@ -34,7 +34,7 @@ def install(hosts, release, *, engine):
 
 
 def run_bootstrap(hosts, release):
-    release.run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=600)
+    release.bootstrap(hosts.inventory)
 
 
 def running(stage):

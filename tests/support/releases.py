@@ -35,6 +35,14 @@ class Release:
             command, env=self.environment, cwd=self.tree, capture_output=True, text=True, timeout=timeout, check=False
         )
 
+    def bootstrap(self, inventory: Path) -> None:
+        """Earlier releases can close an SSH channel before its EOF, and sshd then hangs up. People run them again."""
+        arguments = ("-i", str(inventory), "bootstrap", "--yes")
+        done = self.attempt(*arguments, timeout=600)
+        if done.returncode != 0:
+            assert "the connection ended" in done.stderr, f"raftctl {self.version}: {done.stdout}{done.stderr}"
+            self.run(*arguments, timeout=600)
+
     def run(self, *arguments: str, timeout: float = 300) -> str:
         done = self.attempt(*arguments, timeout=timeout)
         assert done.returncode == 0, f"raftctl {self.version} {' '.join(arguments)}: {done.stdout}{done.stderr}"

@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import signal
 import subprocess
+import tempfile
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -59,7 +61,9 @@ def page_commands(
         blocks[-1].write_text(text)
     output = directory / "output"
     Path("~/.ssh").expanduser().mkdir(mode=0o700, exist_ok=True)
-    mount = f'mount --bind "{home_ssh}" ~/.ssh && exec bash -c "$0" bash "$@"'
+    # The new namespace has a copy of every mount, which would keep the disks of other tests busy.
+    release = f"findmnt -rno TARGET -t ext4 | grep ^{shlex.quote(tempfile.gettempdir())}/ | xargs -r umount --lazy"
+    mount = f'{release}; mount --bind "{home_ssh}" ~/.ssh && exec bash -c "$0" bash "$@"'
     with output.open("wb") as file:
         process = subprocess.Popen(
             ["unshare", "--mount", "bash", "-c", mount, _SHELL, *map(str, blocks)],
