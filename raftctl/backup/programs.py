@@ -124,10 +124,14 @@ def in_memory(content: bytes = b"") -> IO[bytes]:
     return file
 
 
+def reserve_of(total_bytes: int) -> int:
+    return min(max(total_bytes // 20, _RESERVE_BYTES[0]), _RESERVE_BYTES[1])
+
+
 def require_room(directory: Path, needed: int = 0, *, hint: str = "free some space") -> None:
     """Raise RefusedError unless `needed` more bytes leave a reserve: a working mysqld may use the same disk."""
     disk = shutil.disk_usage(next(path for path in (directory, *directory.parents) if path.exists()))
-    reserve = min(max(disk.total // 20, _RESERVE_BYTES[0]), _RESERVE_BYTES[1])
+    reserve = reserve_of(disk.total)
     if disk.free < needed + reserve:
         text = (
             f"{directory} has {disk.free >> 20} MiB free, and needs {needed >> 20} MiB and a reserve of {reserve >> 20}"

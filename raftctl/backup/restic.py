@@ -22,11 +22,14 @@ from raftctl.member_files.backup import BackupSettings
 _REASONS: Final = {
     "wrong password": ("wrong-password", "check backup.password_file"),
     "already locked": ("locked", "try again when its maintenance has ended"),
-    "Is there a repository": ("no-repository", "check backup.repository; `raftctl bootstrap` creates a new one"),
+    "unable to open config file.*(does not exist|no such file)": (
+        "no-repository",
+        "check backup.repository; `raftctl bootstrap` creates a new one",
+    ),
 }
 _OTHERWISE: Final = "repository", "check that the repository can be reached and has room; `restic check` finds damage"
 _STALLED: Final = "stalled", "check that the repository can be reached and has room"
-_INHERITED: Final = re.compile(r"PATH|HOME|USER|SSH_AUTH_SOCK|SSL_CERT_.*|RAFTCTL_SANDBOX_.*|(?i:.*_proxy)")
+INHERITED: Final = re.compile(r"PATH|HOME|USER|SSH_AUTH_SOCK|SSL_CERT_.*|RAFTCTL_SANDBOX_.*|(?i:.*_proxy)")
 _LOGIN: Final = re.compile(r"(://[^/:@]*:)([^/]*)@")
 _SECRET_NAME: Final = re.compile(r"KEY|SECRET|PASS|TOKEN|SAS|CREDENTIAL", re.IGNORECASE)
 
@@ -51,7 +54,7 @@ class Restic:
     def start(self, *arguments: str, stdin: Stream = subprocess.DEVNULL, stdout: Stream) -> Child:
         settings = self._settings
         environment = {
-            **{name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)},
+            **{name: value for name, value in os.environ.items() if INHERITED.fullmatch(name)},
             "RESTIC_CACHE_DIR": str(self._scratch / "cache"),
             "TMPDIR": str(self._scratch),
             **{name: value.reveal() for name, value in settings.environment.items()},
@@ -64,18 +67,21 @@ class Restic:
 
     def finish(self, child: Child, what: str, tick: Tick = lambda: None, *, stall_seconds: float = 0.0) -> None:
         """Wait for its end. `what` completes "cannot ..."."""
+        stalled = ""
         try:
             if child.wait(tick, stall_seconds or self.stall_seconds) == 0:
                 return
-            causes, otherwise = [], _OTHERWISE
         except HostError as error:
-            causes, otherwise = [str(error)], _STALLED
-        errors = self._masked(child.errors)
-        reason, hint = next((found for words, found in _REASONS.items() if words in errors), otherwise)
-        causes += _complaints(errors)
+            stalled = str(error)
+        raise self.failure(what, child.errors, status=child.process.returncode, stalled=stalled)
+
+    def failure(self, what: str, errors: str, *, status: int | None, stalled: str = "") -> RepositoryError:
+        """`errors`: restic's standard error. `stalled`: why it was ended, if it was."""
+        known = (found for words, found in _REASONS.items() if re.search(words, errors))
+        reason, hint = next(known, _STALLED if stalled else _OTHERWISE)
+        causes = [*filter(None, [stalled]), *_complaints(self._masked(errors))] or [f"restic's exit status is {status}"]
         where = shown(self._settings.repository.reveal())
-        causes = causes or [f"restic ended with status {child.process.returncode}"]
-        raise RepositoryError(f"cannot {what} the repository {where}", reason=reason, causes=causes, hint=hint)
+        return RepositoryError(f"cannot {what} the repository {where}", reason=reason, causes=causes, hint=hint)
 
     def run(
         self,
