@@ -1,0 +1,69 @@
+"""Real restic: locks that a dead host has left, a repository that hangs, and other people's snapshots."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.backup import repository as module
+from raftctl.backup.catalog import History
+from raftctl.backup.repository import Repository
+from raftctl.backup.restic import RepositoryError
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.secret import Secret
+from tests.support.backups import settings_in
+from tests.support.waiting import wait_until
+
+ONE = History(history="one", began=1.0)
+
+
+@pytest.fixture
+def repository(tmp_path):
+    made = Repository(settings_in(tmp_path), tmp_path)
+    made.restic.create()
+    return made
+
+
+def reason_of(call, *arguments):
+    with pytest.raises(RepositoryError) as failed:
+        call(*arguments)
+    return failed.value.reason
+
+
+def test_each_cluster_sees_only_its_own_and_thousands_of_uuids_fit(repository, tmp_path):
+    gtids = GTIDSet.parse(",".join(f"{number:08x}-0000-0000-0000-000000000000:1-9" for number in range(5000)))
+    repository.put(replace(ONE, gtids=gtids))
+    Repository(replace(settings_in(tmp_path), cluster="orders2"), tmp_path).put(replace(ONE, history="two"))
+    assert [one.gtids for one in repository.catalog().stored] == [gtids]
+
+
+def test_failures_are_told_apart(repository, tmp_path):
+    def other(**changes):
+        return Repository(replace(settings_in(tmp_path), **changes), tmp_path)
+
+    assert reason_of(other(password=Secret("wrong")).catalog) == "wrong-password"
+    assert reason_of(other(repository=Secret(str(tmp_path / "unmounted"))).put, ONE) == "no-repository"
+    assert not (tmp_path / "unmounted").exists()
+    os.mkfifo(tmp_path / "repository/snapshots" / ("0" * 64))
+    repository.restic.stall_seconds = 2.0
+    assert reason_of(repository.catalog) == "stalled"
+
+
+def test_exclusive_lock_is_respected_until_its_holder_stops_renewing_it(repository, tmp_path, monkeypatch):
+    """To restic, a process that hangs here is like one on a dead host."""
+    trap = tmp_path / "repository/snapshots" / ("0" * 64)
+    os.mkfifo(trap)
+    with repository.restic.start("--no-cache", "prune", stdout=subprocess.DEVNULL):
+        wait_until(lambda: list((tmp_path / "repository/locks").glob("?" * 64)), what="the lock")
+        with trap.open("wb"):
+            trap.unlink()
+            monkeypatch.setattr(module, "LOCK_SECONDS", 3.0)
+            assert reason_of(repository.put, ONE) == "locked"
+            assert repository.catalog().stored == [], "a reader does not wait"
+            monkeypatch.setattr(module, "LOCK_SECONDS", 120.0)
+            monkeypatch.setattr(module, "DEAD_LOCK_SECONDS", 0.1)
+            repository.put(ONE)
+    assert list(repository.catalog().histories) == ["one"]

@@ -1,0 +1,106 @@
+"""Who archives, who makes base backups, and what they may hold (rule R19)."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cluster.backups import BackupReport, Duty, JobStatus, Lineage, Schedule
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import Fitness, MySQLState
+from raftctl.cluster.state import HistoryEntry, Phase
+from raftctl.planner.backup_duties import lineage_of, order_for
+from tests.support.builders.member_facts import cluster_state, gtids, healthy, primary_mysqld, replica_mysqld
+
+STATE = cluster_state()
+ON = BackupReport(now=0.0, since=0.0, schedule=Schedule(), interval_seconds=60.0)
+FAILS = JobStatus(error="no")
+DB3 = replica_mysqld(name="db3")
+
+
+def orders(state=STATE, **changes):
+    """`changes`: fields of a member's report, or None if it is silent."""
+    heard = {name: one.report for name, one in healthy().items() if changes.get(name, {}) is not None}
+    reports = {name: replace(one, **{"backup": ON} | changes.get(name, {})) for name, one in heard.items()}
+    return {name: order_for(name, state, reports, Lineage(cluster_id="one")) for name in reports}
+
+
+def who(duty, **changes):
+    return [name for name, order in orders(**changes).items() if duty in order.duties]
+
+
+def job(**status):
+    return {"backup": replace(ON, **status)}
+
+
+def test_one_more_member_archives_for_each_that_fails():
+    assert who(Duty.ARCHIVE) == ["db1"]
+    assert who(Duty.ARCHIVE, db1=job(archive=FAILS)) == ["db1", "db3"]
+    assert who(Duty.ARCHIVE, db1=job(archive=FAILS), db3=job(archive=FAILS)) == ["db1", "db2", "db3"]
+    assert who(Duty.ARCHIVE, db1={"backup": None}) == ["db3"]
+
+
+@pytest.mark.parametrize(
+    "db3",
+    [
+        None,
+        {"mysql": replace(DB3, errant=gtids(1, server="db3"))},
+        {"mysql": replace(DB3, damage="a page")},
+        {"mysql": replace(DB3, state=MySQLState.REBUILDING)},
+        {"fitness": Fitness(unfit_as_data="a filter")},
+        {"fitness": Fitness(missing_rows="t.m")},
+        {"epoch": STATE.epoch - 1},
+    ],
+)
+def test_replica_whose_rows_may_differ_has_no_duty(db3):
+    assert (who(Duty.BASE), who(Duty.BASE, db3=db3)) == (["db3"], ["db2"])
+    assert who(Duty.ARCHIVE, db1=job(archive=FAILS), db3=db3) == ["db1", "db2"]
+
+
+def test_base_backup_moves_on_after_a_failure_and_runs_once_at_a_time():
+    assert who(Duty.BASE, db3=job(base=FAILS)) == ["db2"]
+    assert who(Duty.BASE, db2=job(base=JobStatus(runs=True))) == ["db2"]
+
+
+def test_primary_is_copied_only_while_no_replica_can_be_and_none_needs_a_donor():
+    assert who(Duty.BASE, db2=None, db3=None) == ["db1"]
+    rebuilding = {"mysql": replace(DB3, state=MySQLState.REBUILDING)}
+    assert [orders(db2=None, db3=db3)["db1"].may_copy for db3 in (None, rebuilding, {})] == [True, False, False]
+
+
+def test_only_what_the_primary_has_committed_and_a_replica_holds_is_kept():
+    assert orders(db1={"mysql": primary_mysqld(executed=103)})["db1"].kept == gtids(100)
+    assert orders(db3={"mysql": replica_mysqld(name="db3", executed=103)})["db3"].kept == gtids(100)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"db1": None},
+        {"db1": {"mysql": replace(primary_mysqld(), state=MySQLState.DOWN)}},
+        {"db1": {"epoch": STATE.epoch - 1}},
+        {"state": replace(STATE, phase=Phase.PROMOTING)},
+    ],
+)
+def test_nothing_counts_as_kept_without_a_working_primary(changes):
+    assert {(one.executed, one.kept, one.duties) for one in orders(**changes).values()} == {
+        (None, gtids(0), frozenset())
+    }
+
+
+def test_transactions_are_lost_only_if_every_member_lacks_them():
+    def lacking(last):
+        return job(archive=JobStatus(error="no", lacks=gtids(last)))
+
+    assert not orders(db1=lacking(9), db3=lacking(9))["db1"].lost
+    assert orders(db1=lacking(9), db2=lacking(4), db3=lacking(9))["db1"].lost == gtids(4)
+
+
+def test_failover_that_may_lose_writes_ends_the_lineage_and_a_rebuild_does_not():
+    def after(**detail):
+        entry = HistoryEntry(index=9, at_ms=0, kind=Event.LOSS_ACCEPTED, epoch=4, by="dba", detail=detail)
+        return lineage_of(replace(STATE, history=(entry,)), "one")
+
+    before = lineage_of(STATE, "one")
+    assert (after().continues(before), after(failover=4).continues(before)) == (True, False)
+    assert before.continues(after(failover=4)), "the entry has left the history"

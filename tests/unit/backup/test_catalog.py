@@ -1,0 +1,195 @@
+"""What can be restored, what may expire, and which history a cluster continues (rule R19)."""
+
+from __future__ import annotations
+
+import itertools
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.backup.catalog import Base, Catalog, Copy, ForeignRepository, History, Segment
+from raftctl.backup.repository import from_tags, tags_of
+from raftctl.cluster.backups import Lineage, Order, Schedule
+from raftctl.errors import LaterFormatError
+from raftctl.mysql.connection.version import ServerVersion
+from tests.support.builders.member_facts import UUIDS, gtids
+
+OURS = Lineage(cluster_id="one", founded=1)
+DAY = 86400.0
+
+
+class Life:
+    """A cluster that uses its GTIDs again after a restore, as a MySQL group does. `rows`: one for each transaction."""
+
+    def __init__(self):
+        self.catalog, self.now, self.ids = Catalog(), 0.0, itertools.count()
+        self.rows, self.content, self.states, self.open = [], {}, [], None
+        self.history = self.put(History.new(OURS, 1, gtids(0), began=0.0))
+
+    @property
+    def name(self):
+        return self.history.history
+
+    def put(self, stored):
+        stored = replace(stored, snapshot=f"{next(self.ids):08}")
+        self.catalog.add(stored)
+        self.content[stored.snapshot] = list(self.rows)
+        return stored
+
+    def write(self, count=1, *, overlap=0, grows=False, seconds=3600.0):
+        first = max(len(self.rows) - overlap, self.history.gtids.count())
+        self.rows += [next(self.ids) for _ in range(count)]
+        self.now += seconds
+        new = Segment(history=self.name, name=str(next(self.ids)), before=gtids(first) - self.history.gtids, epoch=1)
+        one = self.open if grows and self.open else new
+        held = gtids(len(self.rows)) - self.catalog.start_of(one)
+        self.open = self.put(replace(one, serial=one.serial + 1, gtids=held, to=self.now))
+        self.states.append((self.now, self.name, list(self.rows)))
+        return self.open
+
+    def back_up(self):
+        copy = self.put(Copy(at=self.now)).snapshot
+        return self.put(Base(history=self.name, copy=copy, at=self.now, finished=self.now, gtids=gtids(len(self.rows))))
+
+    def restore(self, parent, rows):
+        self.rows, self.open, self.now = list(rows), None, self.now + 1
+        lineage = replace(OURS, branch=str(next(self.ids)))
+        self.history = self.put(History.new(lineage, 0, gtids(len(rows)), began=self.now, parent=parent))
+
+    def forget(self, *unwanted):
+        self.catalog = Catalog(one for one in self.catalog.stored if one not in unwanted)
+
+    def replayed(self, history, count):
+        if (route := self.catalog.route(history, gtids(count))) is None:
+            return None
+        rows = list(self.content[route.base.copy])
+        for piece in route.pieces:
+            numbered = enumerate(self.content[piece.segment.snapshot], start=1)
+            rows += [row for number, row in numbered if piece.gtids.has(UUIDS["db1"], number)]
+        return rows
+
+
+def order(last, *, epoch=1, **lineage):
+    return Order(lineage=replace(OURS, **lineage), epoch=epoch, executed=gtids(last), kept=gtids(last))
+
+
+@pytest.fixture
+def life():
+    made = Life()
+    made.back_up()
+    made.write(10)
+    return made
+
+
+@pytest.mark.parametrize("seed", range(25))
+def test_every_promised_state_is_restored_exactly_through_restores_and_retention(life, seed):
+    draw, keep = random.Random(seed), 12 * 3600.0
+    for _ in range(80):
+        promised = [state for state in life.states if state[0] >= life.now - keep]
+        match draw.choices(["write", "base", "restore", "expire"], [10, 2, 1, 2])[0]:
+            case "write":
+                life.write(draw.randrange(4), overlap=draw.choice([0, 0, 3]), grows=draw.random() < 0.5)
+            case "base":
+                life.back_up()
+            case "restore":
+                life.restore(*draw.choice(promised)[1:])
+            case "expire":
+                life.forget(*life.catalog.expired(life.name, now=life.now, keep_seconds=keep))
+                for at, history, rows in promised:
+                    assert life.replayed(history, len(rows)) == rows
+                    assert any(one.first <= at <= one.last for one in life.catalog.windows(history))
+    assert life.catalog.current().history == life.name
+    assert life.replayed(life.name, len(life.rows)) == life.rows
+
+
+def test_what_no_promise_needs_expires(life):
+    for _ in range(20):
+        life.back_up()
+        for hour in range(24):
+            life.write(grows=hour % 6 > 0)
+    life.forget(*life.catalog.expired(life.name, now=life.now, keep_seconds=14 * DAY))
+    assert len(life.catalog.bases()) == 14
+    assert len(life.catalog.stored) < 100
+    assert life.catalog.summary(life.name).reaches_back == life.now - 14 * DAY
+
+
+def test_clock_that_jumps_ahead_expires_nothing(life):
+    life.back_up()
+    life.write()
+    assert life.catalog.expired(life.name, now=life.now + 365 * DAY, keep_seconds=DAY) == []
+
+
+def test_missing_segment_is_a_gap_and_stops_retention(life):
+    life.back_up()
+    missing = life.write()
+    life.write(seconds=30 * DAY)
+    life.forget(missing)
+    assert life.catalog.summary(life.name).has_gap
+    assert life.replayed(life.name, 12) is None
+    assert life.catalog.expired(life.name, now=life.now, keep_seconds=DAY) == []
+
+
+def test_copy_counts_only_with_its_record(life):
+    unclaimed = life.put(Copy(at=life.now))
+    assert (len(life.catalog.bases()), life.catalog.expired(life.name, now=life.now, keep_seconds=DAY)) == (1, [])
+    life.write(seconds=10 * DAY)
+    assert life.catalog.expired(life.name, now=life.now, keep_seconds=DAY) == [unclaimed]
+
+
+@pytest.mark.parametrize("same", [order(12, epoch=2), order(8), order(10, founded=0)])
+def test_history_goes_on_after_a_failover_and_with_an_old_report(life, same):
+    assert life.catalog.history_for(same, life.now) == life.history
+
+
+def test_primary_that_lacks_archived_transactions_begins_a_history_without_them(life):
+    new = life.put(life.catalog.history_for(order(8, epoch=2), life.now))
+    assert (new.parent, life.catalog.current()) == (life.name, new)
+    assert (life.replayed(new.history, 8), life.replayed(new.history, 10)) == (life.rows[:8], None)
+
+
+@pytest.mark.parametrize("loss", [{"branch": "forced"}, {"loss_epoch": 2}])
+def test_after_an_accepted_loss_equal_gtids_prove_nothing(life, loss):
+    new = life.put(life.catalog.history_for(order(12, epoch=2, **loss), life.now))
+    assert (new.parent, life.catalog.summary(new.history).needs_base) == ("", True)
+
+
+@pytest.mark.parametrize("other", [{"cluster_id": "two"}, {"founded": 2}])
+def test_new_cluster_leaves_the_backups_of_an_earlier_one_alone_unless_it_has_its_data(life, other):
+    with pytest.raises(ForeignRepository):
+        life.catalog.history_for(order(3, **other), life.now)
+    assert life.catalog.history_for(order(11, **other), life.now).history != life.name
+
+
+def test_tags_keep_any_text(life):
+    odd = ("a,b.c d", "100%=\n\u00e4")
+    base = replace(
+        life.back_up(), emptied=odd, needs_keys=True, gtids=gtids(5) | gtids(7, server="db2"), at=1.8e9 + 0.25
+    )
+    for stored in (*life.catalog.stored, base):
+        tags = list(tags_of(replace(stored, snapshot="")))
+        assert not any(set(tag) & set(", \n") for tag in tags)
+        assert from_tags(stored.snapshot, [*tags, "somebody's"]) == stored
+
+
+def test_tags_of_format_1_stay_readable_and_a_later_format_is_refused():
+    tags = f"kind=binlog history=h name=n serial=2 before={gtids(3)} gtids={UUIDS['db1']}:4 to=5.5 bytes=9".split()
+    expected = Segment(history="h", name="n", serial=2, before=gtids(3), gtids=gtids(4) - gtids(3), to=5.5, bytes=9)
+    assert from_tags("", ["format=1", *tags]) == expected
+    with pytest.raises(LaterFormatError):
+        from_tags("", ["format=2", *tags])
+
+
+def test_schedule_does_not_drift():
+    assert [Schedule().next_after(time) for time in (0, 7200, 9000)] == [7200, DAY + 7200, DAY + 7200]
+
+
+@pytest.mark.parametrize(
+    ("writer", "reader", "opens"),
+    [
+        *[("8.0.33", "8.4.2", True), ("8.4.2", "9.7.4", True), ("8.4.5", "8.4.2", True), ("9.1.0", "9.7.4", True)],
+        *[("8.0.33", "9.7.4", False), ("8.4.2", "8.0.40", False), ("8.0.33", "8.0.30", False)],
+    ],
+)
+def test_versions_that_open_a_backup(writer, reader, opens):
+    assert ServerVersion.parse(reader).can_open(ServerVersion.parse(writer)) is opens
