@@ -35,6 +35,7 @@ from raftctl.bootstrap.existing_cluster import (
 )
 from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.receivers import check_receivers
+from raftctl.bootstrap.repository import BackupSurvey
 from raftctl.bootstrap.rolling import change_in_turn
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
 from raftctl.bootstrap.server_change import ServerChange
@@ -51,6 +52,7 @@ from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_odd_number
 from raftctl.member_files.config import Secrets
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.server_config import When
 from raftctl.runner.steps import Runner, Step, operation, plan_of
 from raftctl.waiting import Deadline
@@ -115,11 +117,20 @@ def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> li
         findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
     findings += check_write_rate(cluster, facts, has_cluster=has_cluster)
     findings += check_receivers(cluster)
+    try:
+        survey = BackupSurvey(cluster, _servers_of(facts), is_formed=has_cluster, repairs=False)
+        findings += survey.findings(credentials.secrets.cluster_id)
+    except (UsageError, HostError) as error:
+        findings.append(failure(cluster.name, "backup", str(error), error.hint))
     old = [name for name in new if (cluster.credentials / name).exists() and name.endswith(".crt")]
     if old:
         what = f"{', '.join(old)} in {cluster.credentials}: expired, or valid for less than a year"
         findings.append(warning(cluster.name, "certificate", what, "run `raftctl bootstrap`"))
     return findings
+
+
+def _servers_of(facts: Mapping[str, HostFacts]) -> dict[str, ServerFacts]:
+    return {name: found.mysql for name, found in facts.items() if found.mysql is not None}
 
 
 def _examine_plan(
@@ -166,7 +177,9 @@ class _Bootstrap:
         state = self._existing(facts)
         first, servers = self._plan_servers(facts, state)
         self._report.primary = first.name if first else state.primary or "" if state else ""
-        steps = list(self._steps(facts, first, servers))
+        backups = BackupSurvey(self._cluster, _servers_of(facts), is_formed=first is None, repairs=True)
+        self._accept(backups.for_bootstrap(self._credentials.secrets.cluster_id))
+        steps = [*backups.steps(self._report.warnings), *self._steps(facts, first, servers)]
         self._note(plan_of(steps))
         if not self._report.dry_run:
             runner.run(steps, self._progress)
@@ -189,10 +202,13 @@ class _Bootstrap:
             )
             if state is not None and self._ignores_filters:
                 findings += check_upgrade(self._cluster, facts, state)
+        self._accept(findings)
+        return first, servers
+
+    def _accept(self, findings: list[Finding]) -> None:
         if failures(findings):
             raise PreflightError(findings)
         self._report.warnings += [finding for finding in findings if finding.severity is Severity.WARN]
-        return first, servers
 
     def _steps(
         self, facts: Mapping[str, HostFacts], first: FirstPrimary | None, servers: Mapping[str, ServerPlan]

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.bootstrap.backups import backup_files, stop_jobs
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials import cluster_ca
@@ -63,6 +64,8 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
             lines += self.server.lines
         if names:
             lines.append(f"files written to {self.host.directory}: {', '.join(names)}")
+        if any(file.path == HostLayout(self.host.directory).backup and not file.data for file in self.files):
+            lines.append("backups turned off; the repository stays as it is")
         if self.start or self.restart:
             lines.append("controller started" if self.start else "controller restarted with its new files")
         return [f"{self.host.name}: {line}" for line in lines]
@@ -96,7 +99,8 @@ def plan_host(
     )
     if found.config:  # the controller writes this key
         config = msgspec.structs.replace(config, no_rollback_to=found.config.no_rollback_to)
-    files = missing_files(reach(host), [*receiver_files(cluster, host), *_files(config, host, credentials, now=now)])
+    wanted = [*receiver_files(cluster, host), *backup_files(cluster, host), *_files(config, host, credentials, now=now)]
+    files = missing_files(reach(host), wanted)
     system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
     return HostPlan(
         host=host,
@@ -251,7 +255,7 @@ def uninstall(plan: HostPlan) -> None:
     """Undo `install` and `start` on a host that belongs to no working cluster. Raises HostError."""
     layout = HostLayout(plan.host.directory)
     remove_old_controller(plan.host, runs=False)
-    files = [layout.secrets, layout.notify, layout.key, layout.authority]
+    files = [layout.secrets, layout.notify, layout.backup, layout.key, layout.authority]
     reach(plan.host).run(["rm", "-f", *files], timeout=FILES_SECONDS)
     system.remove(plan.host, plan.system)
 
@@ -272,10 +276,11 @@ def start_units(host: InventoryHost, *, again: bool = False) -> None:
 
 
 def stop_units(host: InventoryHost) -> None:
-    """Stop the controller and the watchdog; mysqld keeps running. Raises HostError."""
+    """Stop the controller, the watchdog and the backup jobs; mysqld keeps running. Raises HostError."""
     services = services_of(host)
     for unit in reversed(units_of(host)):
         services.stop(unit, timeout=STOP_SECONDS)
+    stop_jobs(host)
 
 
 def remove_old_controller(host: InventoryHost, *, runs: bool) -> None:

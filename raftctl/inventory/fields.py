@@ -21,12 +21,12 @@ from raftctl.inventory.yaml_file import UnsafeText, VaultText
 
 E = TypeVar("E", bound=enum.StrEnum)
 
-_DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*(ms|s|m|h)")
+_DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*(ms|s|m|h|d)")
 _SWITCHES = {  # as in Ansible
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
     **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
 }
-_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 
 
 SETTINGS_HINT = "correct it: docs/reference/settings.md explains all settings"
@@ -37,6 +37,11 @@ _EXPRESSION: Final = re.compile(r"\{\{\s*([^{}]*?)\s*\}\}")
 _VARIABLE: Final = re.compile(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*|\[('[\w.-]+'|\"[\w.-]+\")\])*")
 _ENVIRONMENT: Final = re.compile(r"""lookup\(\s*(['"])(?:ansible\.builtin\.)?env\1\s*,\s*(['"])(\w+)\2\s*\)""")
 _STEPS_MAX: Final = 300  # for one value: variables can refer to each other, and YAML aliases multiply
+
+
+def is_unset(value: Any) -> bool:
+    """YAML reads `off` and `no` as false."""
+    return value is None or value is False or value == "none"
 
 
 def has_comment(value: Any) -> bool:
@@ -63,7 +68,7 @@ def mapping(value: Any, path: tuple[str, ...]) -> Mapping[str, Any]:
 
 
 def parse_duration(text: str) -> float:
-    """Return the seconds of "100ms", "1s", "1.5s", "2m" or "1h". Raises ValueError."""
+    """Return the seconds of "100ms", "1s", "1.5s", "2m", "1h" or "14d". Raises ValueError."""
     match = _DURATION.fullmatch(text.strip())
     if match is None:
         raise ValueError(f"{text!r} is not a duration")
@@ -186,7 +191,7 @@ class Fields:
             self.fault(key, f"must be true or false, not {_kind(value)}")
         return value
 
-    def duration(self, key: str, default: float, *, low: float) -> float:
+    def duration(self, key: str, default: float, *, low: float, examples: str = "100ms, 1s, 2m or 1h") -> float:
         """Return the duration in seconds. A duration below `low` is an error."""
         value = self.raw(key)
         if value is None:
@@ -194,7 +199,7 @@ class Fields:
         try:
             seconds = parse_duration(value if isinstance(value, str) else "")
         except ValueError:
-            self.fault(key, f"must be a duration, not {_kind(value)}", hint="write 100ms, 1s, 2m or 1h")
+            self.fault(key, f"must be a duration, not {_kind(value)}", hint=f"write {examples}")
         if seconds < low:
             self.fault(key, f"must be at least {format_duration(low)}, not {value}")
         return seconds

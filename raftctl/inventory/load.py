@@ -7,9 +7,10 @@ import ipaddress
 import math
 import os
 import re
+import shlex
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -22,7 +23,8 @@ from raftctl.cluster.vip import INTERFACE_NAME, parse_address
 from raftctl.errors import UsageError
 from raftctl.inventory import mistakes, model, relations
 from raftctl.inventory.ansible import is_safe
-from raftctl.inventory.fields import Fields, fault, filled, format_duration, mapping, suggestion
+from raftctl.inventory.backup_settings import backup_settings, written_backup
+from raftctl.inventory.fields import Fields, fault, filled, format_duration, is_unset, mapping, suggestion
 from raftctl.inventory.group_settings import CHANGEABLE, group_settings, refuse_group_setting
 from raftctl.inventory.groups import FOR_ANCHORS, GroupTree, Origin
 from raftctl.inventory.model import (
@@ -57,8 +59,6 @@ _CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
 _CONNECTIONS = re.compile(r"(?:ansible\.(?:builtin|legacy)\.)?(local|ssh|smart|paramiko|paramiko_ssh)")
 _HOOKS = ("before_switchover", "after_demote", "after_promote", "fence", "on_event")
-
-NONE: Final = "none"
 
 
 def find_inventory(
@@ -152,6 +152,8 @@ def _checked_cluster(name: str, tree: GroupTree, path: Path) -> tuple[ClusterInv
     top = Fields(section or {}, (name, "raftctl"))
     cluster = _cluster(name, tree, path, top)
     warnings: list[str] = []
+    if isinstance(backup := top.unchecked("backup"), Mapping) and backup and backup.get("repository") is None:
+        warnings.append(f"{name} -> raftctl -> backup: has no repository, so backups are off")
     beside: dict[str, Origin] = {}
     for host in cluster.hosts:
         variables = tree.variables_of(host.name)
@@ -198,9 +200,14 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
         values["raft.heartbeat_interval"] = None
     values |= changes
-    if _is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
+    if is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
         values["vip.interface"] = None  # it goes with the address
     for name, value in values.items():
+        if str(name).partition(".")[0] == "backup":
+            hint = "write it into the inventory, and run `raftctl bootstrap`: writes go on meanwhile"
+            if path.with_name("sandbox.json").exists():
+                hint = f"run `raftctl sandbox up {shlex.quote(str(path.parent))} --set KEY=VALUE`"
+            fault((*where, *name.split(".")), "is a setting that bootstrap checks and copies to the hosts", hint=hint)
         if name not in known and name not in SETTINGS:
             refuse_group_setting(where, name)
             hint = suggestion(name, known)
@@ -260,6 +267,7 @@ def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
         **({"notify.urls": [masked(url) for url in cluster.notify.urls]} if cluster.notify.urls else {}),
         **({"notify.urls_file": cluster.notify.urls_file} if cluster.notify.urls_file else {}),
         "notify.level": cluster.notify.level.value,
+        **({"backup": written_backup(cluster.backup)} if cluster.backup else {}),
     }
     nested: dict[str, Any] = {}
     for name, value in flat.items():
@@ -331,6 +339,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         admin=admin,
         hooks={hook: program for hook in _HOOKS if (program := hooks.absolute_path(hook, ""))},
         notify=notify_settings(top),
+        backup=backup_settings(top),
     )
     for section in (top, raft, failover, monitoring, hooks):
         section.done()
@@ -418,15 +427,10 @@ def _address(fields: Fields, key: str, default: str) -> str:
         return text
 
 
-def _is_unset(value: Any) -> bool:
-    """YAML reads `off` and `no` as false."""
-    return value is None or value is False or value == NONE
-
-
 def _vip_settings(top: Fields) -> dict[str, Any]:
     """Return the values in the section `vip`, keyed as in `Settings`. Raises UsageError."""
     section, address = top.section("vip"), ""
-    if not _is_unset(section.raw("address")):
+    if not is_unset(section.raw("address")):
         written = section.text("address", "", form="an IP address with its prefix length")
         try:
             address = str(parse_address(written))
@@ -440,6 +444,6 @@ def _vip_settings(top: Fields) -> dict[str, Any]:
 
 
 def _interface_name(fields: Fields, key: str) -> str:
-    if _is_unset(fields.raw(key)):
+    if is_unset(fields.raw(key)):
         return ""
     return fields.text(key, "", pattern=INTERFACE_NAME, form="an interface such as eth0, without a label such as :1")

@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from raftctl.cluster.backups import Schedule
 from raftctl.cluster.events import Severity
 from raftctl.cluster.names import full_name
 from raftctl.cluster.names import join_address as join_address  # noqa: PLC0414 (re-exported)
@@ -122,6 +123,21 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     level: Severity = Severity.WARNING
 
 
+class Backup(msgspec.Struct, frozen=True, kw_only=True):
+    """The section `backup`. A text is empty if it is not set, or if its template gave nothing.
+
+    The two files are on the operator's machine, `work_dir` and `restic` on the hosts."""
+
+    repository: Secret = Secret("")
+    password_file: str = ""
+    env_file: str = ""
+    schedule: Schedule = Schedule()
+    keep_seconds: float = 14 * 86400.0
+    archive_interval_seconds: float = 60.0
+    work_dir: str = ""
+    restic: str = ""
+
+
 class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster of an inventory file."""
 
@@ -137,6 +153,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     admin: AdminLogin
     hooks: dict[str, str]
     notify: Notify = Notify()
+    backup: Backup | None = None  # None: backups are off
     warnings: tuple[str, ...] = ()  # about the inventory that it is from
 
     @property

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -14,10 +12,10 @@ from raftctl.cluster.events import Severity
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import Fields, fault
 from raftctl.inventory.model import ClusterInventory, Notify
+from raftctl.inventory.secret_files import lines_of
 from raftctl.secret import Secret
 
 URLS_MAX: Final = 20
-FILE_BYTES_MAX: Final = 1 << 16
 HINT: Final = "docs/operate/notifications.md shows the URLs of the usual services"
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9]{0,31}://"
 
@@ -67,7 +65,7 @@ def read_receivers(cluster: ClusterInventory) -> Receivers:
     notify, where = cluster.notify, (cluster.name, "raftctl", "notify")
     if not all(notify.urls):  # going on would silently remove it from the hosts
         fault((*where, "urls"), "has an empty URL", hint="set the variable that it comes from, or remove the URL")
-    urls = tuple(dict.fromkeys([*notify.urls, *(_from_file(Path(notify.urls_file)) if notify.urls_file else ())]))
+    urls = tuple(dict.fromkeys([*notify.urls, *(_from_file(notify.urls_file) if notify.urls_file else ())]))
     if len(urls) > URLS_MAX:
         fault(
             where, f"has {len(urls)} URLs, and at most {URLS_MAX} are allowed", hint="use a mailing list or a channel"
@@ -75,24 +73,13 @@ def read_receivers(cluster: ClusterInventory) -> Receivers:
     return Receivers(urls=urls, level=notify.level)
 
 
-def _from_file(path: Path) -> list[Secret]:
+def _from_file(path: str) -> list[Secret]:
     what = f"notify.urls_file ({path})"
-    try:
-        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
-            if os.fstat(file.fileno()).st_mode & 0o077:
-                raise UsageError(f"other users can read or change {what}", hint=f"chmod 600 {path}")
-            data = file.read(FILE_BYTES_MAX + 1) or b""
-    except OSError as error:
-        hint = "the file must be on this machine: `raftctl bootstrap` copies its URLs to the hosts"
-        raise UsageError(f"cannot read {what}: {error.strerror}", hint=hint) from None
-    if len(data) > FILE_BYTES_MAX:
-        raise UsageError(f"{what} is larger than {FILE_BYTES_MAX // 1024} KiB", hint="write one URL in each line")
     urls: list[str] = []
-    for number, line in enumerate(data.decode("utf-8-sig", errors="surrogateescape").splitlines(), start=1):
-        if line.strip() and not line.lstrip().startswith("#"):
-            urls += _split(line)
-            if not all(map(_is_url, urls)):
-                raise UsageError(f"line {number} of {what} is not a URL of the form service://...", hint=HINT)
+    for number, line in lines_of(path, what):
+        urls += _split(line)
+        if not all(map(_is_url, urls)):
+            raise UsageError(f"line {number} of {what} is not a URL of the form service://...", hint=HINT)
     if not urls:
         raise UsageError(f"{what} has no URL", hint="write one URL in each line, or remove the setting")
     return list(map(Secret, urls))

@@ -5,6 +5,7 @@ Plain PyYAML would silently keep the last of two equal keys, and turn `2026-01-0
 
 from __future__ import annotations
 
+import re
 from collections.abc import Hashable
 from pathlib import Path
 from typing import Any
@@ -75,6 +76,9 @@ _Loader.yaml_implicit_resolvers = {
     first: [(tag, pattern) for tag, pattern in resolvers if not tag.endswith((":timestamp", ":value"))]
     for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
 }
+# So does a time of day: YAML 1.1 reads `14:30` as the number 870.
+for _digit in "123456789":
+    _Loader.yaml_implicit_resolvers[_digit].insert(0, ("tag:yaml.org,2002:str", re.compile(r"[0-9]{1,2}:[0-5][0-9]$")))
 
 
 def read_bytes(path: Path) -> bytes:

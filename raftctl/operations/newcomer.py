@@ -21,6 +21,7 @@ from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.files import NEXT_SECRETS, Credentials
 from raftctl.bootstrap.existing_cluster import check_passwords_in_use
 from raftctl.bootstrap.receivers import check_receivers
+from raftctl.bootstrap.repository import BackupSurvey
 from raftctl.bootstrap.seed import without_row_changes
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
@@ -131,6 +132,9 @@ class Newcomer:
         members = Others(servers, are_all=len(servers) == len(hosts))
         findings = check_cluster(alone, {name: self.found}, secrets, repairs=True, members=members)
         findings += check_receivers(cluster)
+        if self.found.mysql is not None:
+            backups = BackupSurvey(cluster, {**self.others, name: self.found.mysql}, is_formed=True, repairs=True)
+            findings += backups.for_newcomer(name, secrets.cluster_id)
         # `require_own_identity` reports a duplicate UUID, with a reason of its own.
         self.findings: list[Finding] = [finding for finding in findings if finding.requirement != "unique-uuid"]
         if failures(self.findings):
@@ -266,7 +270,7 @@ def retire(cluster: ClusterInventory, name: str) -> None:
     answer. raftctl is stopped even then."""
     host = located(cluster.host(name))  # before its configuration is deleted
     layout = HostLayout(host.directory)
-    files = [layout.config, layout.secrets, layout.notify, layout.key, layout.certificate]
+    files = [layout.config, layout.secrets, layout.notify, layout.backup, layout.key, layout.certificate]
     reach(host).run(["rm", "-f", *files], timeout=FILES_SECONDS)
     try:
         if host.has_mysql:

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.install.units import NICE
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
@@ -199,7 +200,7 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
     """Return the sandbox in `directory`, or create the files for a new one. Starts no host.
 
     `directory` must exist. `shape` describes the hosts and settings. Raises UsageError if `shape` is
-    invalid, or if `directory` holds unrelated files or a sandbox that does not match `shape`.
+    invalid, or if `directory` holds unrelated files or a sandbox that does not match `shape`. Only backups can change.
     Raises HostError if this machine lacks something that the sandbox needs."""
     directory = directory.resolve()
     if shape.namespaces:
@@ -208,21 +209,30 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
         if not layouts.exists(directory):
             raise UsageError(f"{directory} is not empty and not a sandbox", hint="choose a new directory")
         existing = layouts.load(directory)
-        if existing.shape.with_engine() != shape.with_engine():
+        if existing.shape.lasting() != shape.lasting():
             raise UsageError(
                 f"{directory} already contains a sandbox with other hosts or settings, or other option files",
                 hint="omit the flags to start it as it was, "
                 f"or run `raftctl sandbox down {shlex.quote(str(directory))} --purge`",
             )
-        return _sandbox(directory, existing)
+        changed = msgspec.structs.replace(existing, settings=existing.settings | shape.settings)
+        if changed != existing:
+            _check_settings(directory, changed)
+            layouts.save(directory, changed)
+        return _sandbox(directory, changed)
     layout = layouts.plan(directory, shape)
-    # refuse a wrong setting before writing anything
-    parse_inventory(layouts.inventory(directory, layout).encode(), directory / "inventory.yaml")
+    _check_settings(directory, layout)
     if complaint := even_number(len(layout.members)):
         raise UsageError(f"a new cluster cannot have {complaint}", hint=f"use --witnesses {shape.witnesses + 1}")
     sandbox = _sandbox(directory, layout)
     layouts.save(directory, layout)
     return sandbox
+
+
+def _check_settings(directory: Path, layout: Layout) -> None:
+    """Refuse a wrong setting, or a wrong file that one names, before anything is written."""
+    cluster = parse_inventory(layouts.inventory(directory, layout).encode(), directory / "inventory.yaml").cluster()
+    settings_for(cluster, None)
 
 
 @contextlib.contextmanager

@@ -1,9 +1,9 @@
 """A sandbox whose hosts are containers: `sandbox up --driver docker`.
 
 Each runs systemd, sshd and MySQL. `bootstrap` reaches it over SSH, like a real host.
-Only this module talks to Docker. The image is built once from host.Dockerfile. The only directory that a container
-shares with this machine is /sys/fs/cgroup, which systemd needs. A container gets extra Linux capabilities for three
-purposes: to simulate network partitions, to raise process priority, and to lock memory."""
+Only this module talks to Docker. The image is built once from host.Dockerfile. A container shares only two
+directories with this machine: /sys/fs/cgroup, which systemd needs, and the backups' repository. It gets extra Linux
+capabilities for three purposes: to simulate network partitions, to raise process priority, and to lock memory."""
 
 from __future__ import annotations
 
@@ -66,12 +66,17 @@ class ContainerSandbox(AnySandbox):
         for member in self.layout.members:
             host = self.host(member.name)
             if not host.exists():
-                self._engine.create(member.name, image=image, address=member.address)
+                self._engine.create(member.name, image=image, address=member.address, shared=self._shared())
             if not host.is_on():
                 host.power_on()
         self._make_key()
         on_all(self._make_ready, self.layout.members)
         self._write_known_hosts()
+
+    def _shared(self) -> list[str]:
+        """Return the repository, if it is a directory. Docker creates it."""
+        repository = self.layout.settings.get("backup.repository", "")
+        return [repository] if repository.startswith("/") else []
 
     def _make_ready(self, member: SandboxMember) -> None:
         host = self.host(member.name)
@@ -166,8 +171,8 @@ class DockerEngine:
     def host(self, name: str, *, witness: bool) -> ContainerHost:
         return ContainerHost(name, self._container_name(name), self._client, witness=witness)
 
-    def create(self, name: str, *, image: str, address: str) -> None:
-        """Create a host without starting it. Raises HostError."""
+    def create(self, name: str, *, image: str, address: str, shared: Sequence[str] = ()) -> None:
+        """Create a host without starting it. `shared`: directories of this machine. Raises HostError."""
         with _translated(f"cannot create a container for {name}"):
             self._client.containers.create(
                 image,
@@ -177,7 +182,11 @@ class DockerEngine:
                 environment={"SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE": "1"},
                 tmpfs={"/run": "", "/run/lock": ""},
                 # CLONE renames directories. overlayfs refuses that for directories of the image, so use a volume.
-                volumes=["/var/lib/mysql", "/sys/fs/cgroup:/sys/fs/cgroup:rw"],
+                volumes=[
+                    "/var/lib/mysql",
+                    "/sys/fs/cgroup:/sys/fs/cgroup:rw",
+                    *(f"{path}:{path}:rw" for path in shared),
+                ],
                 cgroupns="host",
                 cap_add=_PRIVILEGES,
                 mem_limit=_MEMORY,

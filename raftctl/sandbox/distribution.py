@@ -85,15 +85,7 @@ def find_or_fetch(progress: Progress = ignore_progress) -> MySQLDistribution:
 
     The server has the semi-sync, clone and Group Replication plugins. If neither PATH nor the cache has such a server,
     the call downloads it, and concurrent calls wait. Raises HostError if no server can be fetched."""
-    cache = cache_directory() / "mysql"
-    try:
-        cache.mkdir(parents=True, exist_ok=True)
-    except OSError as error:
-        raise HostError(
-            f"cannot write the cache {cache}: {error.strerror}",
-            hint="set RAFTCTL_CACHE to a writable directory",
-        ) from error
-    with _locked(cache / "lock", progress):
+    with locked_cache("MySQL", progress) as cache:
         return _installed(cache, progress) or _cached(cache) or _fetch(cache, progress)
 
 
@@ -129,12 +121,12 @@ def _installed(cache: Path, progress: Progress) -> MySQLDistribution | None:
 def version_of(command: list[str]) -> ServerVersion | None:
     """Return the version of a mysqld, None if it does not run or is not suitable."""
     try:
-        return ServerVersion.parse(_output([*command, "--no-defaults", "--version"]).partition(" Ver ")[2])
+        return ServerVersion.parse(output_of([*command, "--no-defaults", "--version"]).partition(" Ver ")[2])
     except MySQLError:
         return None
 
 
-def _output(command: list[str]) -> str:
+def output_of(command: list[str]) -> str:
     """Return the output of a command, "" if it does not run."""
     try:
         return subprocess.run(command, capture_output=True, text=True, timeout=_PROBE_SECONDS, check=False).stdout
@@ -144,7 +136,7 @@ def _output(command: list[str]) -> str:
 
 def _has_plugins(mysqld: str) -> bool:
     """Whether the plugins are where this mysqld looks for them."""
-    match = re.search(r"^plugin-dir\s+(\S+)", _output([mysqld, "--no-defaults", "--verbose", "--help"]), re.MULTILINE)
+    match = re.search(r"^plugin-dir\s+(\S+)", output_of([mysqld, "--no-defaults", "--verbose", "--help"]), re.MULTILINE)
     return match is not None and all((Path(match[1]) / plugin).is_file() for plugin in _PLUGINS)
 
 
@@ -283,14 +275,23 @@ def complaints(log: str) -> str:
 
 
 @contextlib.contextmanager
-def _locked(path: Path, progress: Progress) -> Iterator[None]:
-    with path.open("w") as file:
+def locked_cache(program: str, progress: Progress) -> Iterator[Path]:
+    """Yield the cache's directory for this program, once no other run uses it. Raises HostError."""
+    cache = cache_directory() / program.lower()
+    try:
+        cache.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise HostError(
+            f"cannot write the cache {cache}: {error.strerror}",
+            hint="set RAFTCTL_CACHE to a writable directory",
+        ) from error
+    with (cache / "lock").open("w") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            progress("waiting for another run that is preparing MySQL", None)
+            progress(f"waiting for another run that is preparing {program}", None)
             fcntl.flock(file, fcntl.LOCK_EX)
-        yield
+        yield cache
 
 
 @contextlib.contextmanager

@@ -7,7 +7,7 @@ RUN printf 'deb http://deb.debian.org/debian sid main\n' > /etc/apt/sources.list
  && apt-get update -qq -o Acquire::Check-Valid-Until=false \
  && export DEBIAN_FRONTEND=noninteractive \
  && apt-get install -y -qq --no-install-recommends \
-      systemd systemd-sysv dbus openssh-server python3 sudo iproute2 ca-certificates \
+      systemd systemd-sysv dbus openssh-server python3 sudo iproute2 ca-certificates restic \
  && apt-get install -y -qq --no-install-recommends -t sid mysql-server \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/archives/*.deb /usr/sbin/policy-rc.d
 # Each container creates its own host keys, machine id and server UUID. Services that need hardware are off.

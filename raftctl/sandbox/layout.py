@@ -7,6 +7,7 @@ from __future__ import annotations
 import hashlib
 import itertools
 import os
+import re
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
@@ -33,6 +34,7 @@ _FILE = "sandbox.json"
 _MYSQL_PORT, _ADMIN_PORT, _RAFT_PORT, _API_PORT = 3306, 33062, 8007, 8008  # always free in a new namespace
 _MEMBERS_MAX = 9
 _VIP_HOST_NUMBER = 100
+_PATHS = tuple(f"backup.{key}" for key in ("repository", "password_file", "env_file", "work_dir", "restic"))
 _LONGEST_SOCKET = "/w99/run/supervisor.sock.lock"
 
 
@@ -52,9 +54,18 @@ class Shape(msgspec.Struct, frozen=True):
     bootstrap: bool = True
     vip: bool = False
 
-    def with_engine(self) -> Shape:
-        """Name the engine, even the default: `--engine semi-sync` changes nothing."""
-        return msgspec.structs.replace(self, settings={"engine": DEFAULT_ENGINE.value} | self.settings)
+    def lasting(self) -> Shape:
+        """Return what cannot change later. It names the engine: `--engine semi-sync` changes nothing."""
+        settings = {key: value for key, value in self.settings.items() if not key.startswith("backup.")}
+        return msgspec.structs.replace(self, settings={"engine": DEFAULT_ENGINE.value} | settings)
+
+
+def with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
+    """A path in `--set` counts from the current directory."""
+    paths = {key: value.removeprefix("local:") for key, value in settings.items() if key in _PATHS}
+    no_path = re.compile(r"""\w+:|["'{]|(none|null|off|no|false)$""")
+    paths = {key: os.path.expanduser(path) for key, path in paths.items() if not no_path.match(path)}  # noqa: PTH111
+    return {**settings, **{key: os.path.abspath(path) for key, path in paths.items()}}  # noqa: PTH100
 
 
 class SandboxMember(msgspec.Struct, frozen=True):
@@ -253,7 +264,7 @@ def _host_variables(directory: Path, layout: Layout, member: SandboxMember) -> d
 def _nested(settings: Mapping[str, str]) -> dict[str, Any]:
     """Turn {"failover.cooldown": "5s"} into {"failover": {"cooldown": "5s"}}.
 
-    Values are parsed as YAML."""
+    Values are parsed as YAML, except paths."""
     result: dict[str, Any] = {}
     for key, value in settings.items():
         *sections, last = key.split(".")
@@ -262,5 +273,6 @@ def _nested(settings: Mapping[str, str]) -> dict[str, Any]:
             target = target.setdefault(section, {})
             if not isinstance(target, dict):
                 raise UsageError(f"--set {key} conflicts with the value given for `{section}`", hint="omit one of them")
-        target[last] = parse_yaml(value.encode(), name=f"--set {key}")
+        is_path = key in _PATHS and value.startswith("/")
+        target[last] = value if is_path else parse_yaml(value.encode(), name=f"--set {key}")
     return result

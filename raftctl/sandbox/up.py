@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
+from raftctl.backup.restic import RepositoryError
+from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS
 from raftctl.bootstrap.run import TIMEOUT_SECONDS
+from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret
 from raftctl.errors import HostError, NoQuorumError, UsageError
@@ -17,8 +23,8 @@ from raftctl.migrations.run import bootstrap
 from raftctl.mysql.application import create_database
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.apt import Progress, ignore_progress
-from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
-from raftctl.sandbox.layout import CLUSTER, Shape, exists, load
+from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan, open_sandbox
+from raftctl.sandbox.layout import CLUSTER, Shape, exists, load, save
 from raftctl.sandbox.mysqld import write_private
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
@@ -32,28 +38,41 @@ def bring_up(
     directory: Path,
     shape: Shape | None = None,
     *,
+    backup: Mapping[str, str] | None = None,
     timeout: float | None = None,
     progress: Progress = ignore_progress,
+    warn: Callable[[str], None] = lambda _: None,
 ) -> AnySandbox:
     """Start and bootstrap a sandbox in `directory`. An existing sandbox keeps its data, and needs no `shape`.
 
     If the shape says so, only the servers start, until somebody has bootstrapped them.
+    `backup`: settings such as `backup.keep`, which can change in an existing sandbox. `warn` is told about backups.
     `timeout` (seconds) applies each time the bootstrap waits, but not while the servers start. Raises RaftctlError."""
     with exclusive(directory):
-        is_new = not exists(directory)
-        sandbox = open_or_plan(directory, shape or (Shape() if is_new else load(directory).shape))
+        before = load(directory) if exists(directory) else None
+        shape = shape or (before.shape if before else Shape())
+        sandbox = open_or_plan(directory, replace(shape, settings={**shape.settings, **(backup or {})}))
         sandbox.write_inventory()
         cluster = load_inventory(sandbox.inventory).cluster(CLUSTER)  # refuse a wrong --set before starting anything
         retire_sandbox(cluster, lambda: sandbox.down(purge=False))
         try:
             sandbox.start_all(progress)
         except HostError:
-            if is_new and sandbox.layout.mysql_options:  # so that the same command works with a corrected file
+            if before is None and sandbox.layout.mysql_options:  # so that the same command works with a corrected file
                 sandbox.down(purge=True)
             raise
         if not sandbox.has_cluster():
             return sandbox
-        bootstrap(cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS)
+        try:
+            report = bootstrap(cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS)
+        except (PreflightError, RepositoryError):
+            if before is not None:  # no host has got the new settings
+                save(sandbox.directory, before)
+                open_sandbox(directory).write_inventory()
+            raise
+        for finding in report.warnings:
+            if finding.check in BACKUP_CHECKS:
+                warn(f"{finding.host}: {finding.what}; {finding.fix}")
         if not sandbox.option_file.exists():
             _create_application(sandbox, cluster)
     return sandbox

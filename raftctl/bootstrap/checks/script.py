@@ -17,11 +17,19 @@ T = TypeVar("T")
 SCRIPT_SECONDS: Final = 10.0
 
 
-def run_python(machine: Host, script: str, arguments: Sequence[str], kind: type[T]) -> T:
-    """Run `script` with the host's Python and decode the JSON that it prints.
+def run_python(
+    machine: Host,
+    script: str,
+    arguments: Sequence[str],
+    kind: type[T],
+    *,
+    data: bytes = b"",
+    timeout: float = SCRIPT_SECONDS,
+) -> T:
+    """Run `script` with the host's Python and decode the JSON that it prints. `data` is its standard input.
 
     Raises HostError. The script can only import the standard library, and must work with Python 3.6."""
-    result = machine.run(python_command(machine.python, script, *arguments), timeout=SCRIPT_SECONDS)
+    result = machine.run(python_command(machine.python, script, *arguments), data=data, timeout=timeout)
     try:
         return from_json(result.stdout, kind)
     except msgspec.DecodeError as error:

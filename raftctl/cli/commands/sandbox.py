@@ -111,11 +111,12 @@ def up(
     """Start a test cluster in DIR and wait until it is healthy.
 
     Creates the cluster if DIR has none. Otherwise starts everything in it that is down; that needs no flags.
+    Only the settings backup.* can change later; backup.repository=none turns backups off.
 
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
     from raftctl.sandbox.dba_files import read_argument
-    from raftctl.sandbox.layout import BASE_IMAGE, Shape
+    from raftctl.sandbox.layout import BASE_IMAGE, Shape, with_absolute_paths
     from raftctl.sandbox.up import bring_up
 
     if driver is Driver.DOCKER and network is Network.NETNS:
@@ -124,19 +125,26 @@ def up(
         )
     if driver is Driver.LOCAL and base_image is not None:
         raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
+    values = with_absolute_paths(parse_settings(settings or ()))
+    backup = {key: values.pop(key) for key in list(values) if key.startswith("backup.")}
     shape = Shape(
         nodes=3 if nodes is None else nodes,
         witnesses=witnesses,
         namespaces=network is Network.NETNS,
-        settings=parse_settings(settings or ()) | ({} if engine is None else {"engine": engine.value}),
+        settings=values | ({} if engine is None else {"engine": engine.value}),
         image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
         mysql_options=tuple(read_argument(argument, _warn) for argument in mysql_options or ()),
         bootstrap=not no_bootstrap,
         vip=vip,
     )
     given = None if nodes is None and shape == Shape() else shape
+    warnings: list[str] = []
     with shown() as progress:
-        sandbox = bring_up(directory, given, timeout=options.timeout, progress=progress)
+        sandbox = bring_up(
+            directory, given, backup=backup, timeout=options.timeout, progress=progress, warn=warnings.append
+        )
+    for warning in warnings:
+        _warn(warning)
     inventory = shlex.quote(str(sandbox.inventory))
     text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {inventory} status"
     lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)

@@ -6,6 +6,7 @@ import posixpath
 from typing import Final
 
 from raftctl.cluster.state import Engine
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.requirements.row import REFUSE, WARN, Others, Section, Server
 
 ROWS: Final = Section("Data")
@@ -131,9 +132,9 @@ def _tablespace_directories(server: Server, others: Others) -> str | None:
     return None
 
 
-def _encrypts(server: Server) -> bool:
+def encrypts(facts: ServerFacts) -> bool:
     switches = ("default_table_encryption", "innodb_redo_log_encrypt", "innodb_undo_log_encrypt")
-    return server.facts.has_encrypted_tablespaces or any(map(server.is_on, switches))
+    return facts.has_encrypted_tablespaces or any(facts.variables.get(name) in ("ON", "1") for name in switches)
 
 
 @ROWS.row(
@@ -146,7 +147,7 @@ def _encrypts(server: Server) -> bool:
     fix="load a keyring component or plugin, and restart mysqld",
 )
 def _keyring(server: Server, others: Others) -> str | None:
-    encrypting = [other.name for other in others.servers if _encrypts(other)]
+    encrypting = [other.name for other in others.servers if encrypts(other.facts)]
     if encrypting and server.facts.has_keyring is False:
         return f"{encrypting[0]} encrypts its data, but this server has no keyring"
     return None

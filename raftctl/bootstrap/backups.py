@@ -1,0 +1,83 @@
+"""Turn the inventory's section `backup` into the settings of each host."""
+
+from __future__ import annotations
+
+import functools
+import re
+import shutil
+import sys
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.bootstrap.install.system import HostFile
+from raftctl.cluster.backups import Duty
+from raftctl.hosts.local import LocalHost
+from raftctl.hosts.reach import reach
+from raftctl.inventory.fields import fault
+from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.inventory.secret_files import read_password, read_variables
+from raftctl.member_files.backup import BackupSettings, dump_settings
+from raftctl.member_files.layout import HostLayout
+
+RESTIC_MIN: Final = (0, 14)
+_FETCH_SECONDS: Final = 2400.0
+_STOP_SECONDS: Final = 60.0
+# A file that was written for restic itself often has these. The inventory decides them.
+_NAMED_IN_INVENTORY: Final = re.compile(r"RESTIC_(REPOSITORY|PASSWORD)(_FILE|_COMMAND)?")
+
+
+def settings_for(cluster: ClusterInventory, host: InventoryHost | None) -> BackupSettings | None:
+    """Return the settings for a host, or for this machine. None if backups are off, and for a witness.
+
+    Raises UsageError, and HostError if a sandbox cannot get restic."""
+    backup = cluster.backup
+    if backup is None or (host is not None and not host.has_mysql):
+        return None
+    for key in ("repository", "password_file"):
+        if not getattr(backup, key):  # going on would silently turn backups off
+            fault((cluster.name, "raftctl", "backup", key), "is empty", hint="set the variable that it comes from")
+    variables = read_variables(backup.env_file, f"backup.env_file ({backup.env_file})") if backup.env_file else {}
+    settings = BackupSettings(
+        cluster=cluster.name,
+        repository=backup.repository,
+        password=read_password(backup.password_file, f"backup.password_file ({backup.password_file})"),
+        environment={name: variables[name] for name in sorted(variables) if not _NAMED_IN_INVENTORY.fullmatch(name)},
+        schedule=backup.schedule,
+        keep_seconds=backup.keep_seconds,
+        archive_interval_seconds=backup.archive_interval_seconds,
+    )
+    work_dir, restic = backup.work_dir, backup.restic if host or shutil.which(backup.restic) else ""
+    if host is not None and host.services:  # the members of a sandbox share one file system
+        work_dir = f"{work_dir}/{host.name}" if work_dir else f"{host.directory}/copies"
+    if not restic and (host or cluster.hosts[0]).services:
+        restic = _restic_of_sandboxes()
+    return replace(settings, work_dir=work_dir or settings.work_dir, restic=restic or settings.restic)
+
+
+@functools.cache
+def _restic_of_sandboxes() -> str:
+    """Nobody installs packages on a sandbox's host, so the sandbox's own program provides restic."""
+    program = [sys.executable, "-m", "raftctl.sandbox.restic"]
+    return LocalHost("sandbox").run(program, timeout=_FETCH_SECONDS).stdout.decode().strip()
+
+
+def restic_version(output: str) -> tuple[int, ...]:
+    """Return the numbers in the output of `restic version`; none if another program has answered."""
+    found = re.match(r"restic (\d+)\.(\d+)\.(\d+)", output)
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def backup_files(cluster: ClusterInventory, host: InventoryHost) -> list[HostFile]:
+    """Return `backup.json`, which is empty once backups are turned off. Raises UsageError and HostError."""
+    settings, path = settings_for(cluster, host), HostLayout(host.directory).backup
+    if settings is None:
+        return [HostFile(path, b"", 0o600)] if reach(host).read_file(path) else []
+    return [HostFile(path, dump_settings(settings), 0o600)]
+
+
+def stop_jobs(host: InventoryHost) -> None:
+    """End the jobs of a stopped controller now. By themselves, they would first finish a step. Raises HostError."""
+    if host.has_mysql and not host.services:
+        units = [f"raftctl-{duty}.service" for duty in Duty]
+        reach(host).run(["systemctl", "stop", *units], timeout=_STOP_SECONDS, check=False)  # exist only while they run

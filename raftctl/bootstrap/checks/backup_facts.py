@@ -1,0 +1,180 @@
+"""Find out whether a host can make backups. It may not have raftctl yet. Only `HostRestic.create` changes anything."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import os
+import subprocess
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from raftctl.backup.catalog import Catalog
+from raftctl.backup.programs import Stream, Tick
+from raftctl.backup.repository import Repository
+from raftctl.backup.restic import INHERITED, RepositoryError, Restic
+from raftctl.bootstrap.backups import RESTIC_MIN, restic_version
+from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
+from raftctl.bootstrap.vip_on_host import in_its_network
+from raftctl.errors import HostError, RaftctlError, UsageError
+from raftctl.hosts.reach import reach
+from raftctl.inventory.model import InventoryHost
+from raftctl.member_files.backup import BackupSettings, parse_settings
+from raftctl.member_files.layout import HostLayout
+
+# A job gets its environment from systemd. With that of a login, such as an SSH agent, a check could pass in vain.
+_UNIT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+_RUN: Final = """import json, os, pwd, subprocess, sys
+order = json.load(sys.stdin)
+variables = dict({"HOME": pwd.getpwuid(os.geteuid()).pw_dir}, **order["variables"])
+try:
+    child = subprocess.Popen(
+        sys.argv[1:], env={name.encode(): value.encode() for name, value in variables.items()}, cwd="/",
+        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True)
+    texts, status = child.communicate(timeout=order["seconds"]), child.returncode
+except OSError as error:
+    texts, status = (b"", error.strerror.encode()), 127
+except subprocess.TimeoutExpired:
+    os.killpg(child.pid, 9)
+    texts, status = child.communicate(timeout=5), None
+print(json.dumps([status] + [text.decode(errors="replace") for text in texts]))
+"""
+
+# If the directory does not exist yet, its parent counts. A second argument is a data directory: act as its owner.
+_DIRECTORY: Final = """import glob, json, os, pwd, subprocess, sys
+path = found = os.path.realpath(sys.argv[1])
+while not os.path.exists(found):
+    found = os.path.dirname(found)
+disk = os.statvfs(found)
+kind = subprocess.check_output(["stat", "-f", "-c", "%T", found]).decode().strip()
+answer = {"exists": found == path, "free_bytes": disk.f_bavail * disk.f_frsize}
+answer.update(total_bytes=disk.f_blocks * disk.f_frsize, has_keys=bool(glob.glob(glob.escape(path) + "/keys/*")))
+if kind in ("ext2/ext3", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlayfs"):
+    answer["own_disk"] = "%s %d" % (open("/proc/sys/kernel/random/boot_id").read().strip(), os.stat(found).st_dev)
+for datadir in sys.argv[2:]:
+    answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
+    if os.geteuid() == 0:
+        owner = pwd.getpwuid(os.stat(datadir).st_uid)
+        os.initgroups(owner.pw_name, owner.pw_gid)
+        os.setgid(owner.pw_gid)
+        os.setuid(owner.pw_uid)
+answer["is_usable"] = os.path.isdir(found) and os.access(found, os.X_OK | (os.W_OK if found == path else 0))
+print(json.dumps(answer))
+"""
+
+
+class Directory(msgspec.Struct, frozen=True, kw_only=True):
+    """`own_disk` identifies a local file system; "" for all others, such as NFS. `has_keys`: those of a repository."""
+
+    free_bytes: int
+    total_bytes: int
+    exists: bool = True
+    is_usable: bool = True
+    is_in_datadir: bool = False
+    has_keys: bool = False
+    own_disk: str = ""
+
+
+@dataclasses.dataclass(kw_only=True)
+class BackupFacts:
+    """`restic`: its version; empty if it does not run.
+
+    `identity`: the repository's id; "" if restic says that none is there, and after an `error`.
+    `directory`: that of the repository, if it is one."""
+
+    settings: BackupSettings
+    restic: tuple[int, ...] = ()
+    has_gnu_tar: bool = True
+    work_dir: Directory | None = None
+    directory: Directory | None = None
+    identity: str = ""
+    error: RaftctlError | None = None
+
+    @property
+    def has_answer(self) -> bool:
+        """Whether restic has said which repository is there, or that none is."""
+        return self.restic >= RESTIC_MIN and self.error is None
+
+
+class HostRestic(Restic):
+    """restic on a host, for calls that need no input and take at most `seconds`. It keeps no cache there."""
+
+    def __init__(self, host: InventoryHost, settings: BackupSettings, seconds: float) -> None:
+        super().__init__(settings, Path(os.devnull), stall_seconds=seconds)
+        self._host = host
+
+    def run(
+        self,
+        what: str,
+        *arguments: str,
+        stdin: Stream = subprocess.DEVNULL,  # noqa: ARG002
+        tick: Tick = lambda: None,  # noqa: ARG002
+        stall_seconds: float = 0.0,  # noqa: ARG002
+    ) -> bytes:
+        settings = self._settings
+        secrets = settings.environment | {
+            "RESTIC_REPOSITORY": settings.repository,
+            "RESTIC_PASSWORD": settings.password,
+        }
+        argv = [*in_its_network(self._host, may_share=True), settings.restic, "--quiet", "--no-cache", *arguments]
+        status, output, errors = _run(self._host, argv, {n: v.reveal() for n, v in secrets.items()}, self.stall_seconds)
+        if status != 0:
+            stalled = f"restic has not finished within {self.stall_seconds:g} s" if status is None else ""
+            raise self.failure(what, errors, status=status, stalled=stalled)
+        return output.encode()
+
+    def catalog(self) -> Catalog:
+        repository = Repository(self._settings, self._scratch)
+        repository.restic = self
+        return repository.catalog()
+
+
+def _run(
+    host: InventoryHost, argv: list[str], variables: dict[str, str], seconds: float
+) -> tuple[int | None, str, str]:
+    """Return exit status, output and errors. There is no status after `seconds`. Raises HostError."""
+    own = {name: value for name, value in os.environ.items() if host.services and INHERITED.fullmatch(name)}
+    order = json.dumps({"variables": {"PATH": _UNIT_PATH} | own | variables, "seconds": seconds}).encode()
+    kind = tuple[int | None, str, str]
+    return run_python(reach(host), _RUN, argv, kind, data=order, timeout=seconds + SCRIPT_SECONDS)
+
+
+def installed_settings(host: InventoryHost) -> BackupSettings | None:
+    """Return the settings that the host has now. Raises HostError."""
+    path = HostLayout(host.directory).backup
+    with contextlib.suppress(UsageError):  # bootstrap replaces a damaged file
+        return parse_settings(reach(host).read_file(path) or b"", name=path)
+    return None
+
+
+def gather(host: InventoryHost, settings: BackupSettings, datadir: str, seconds: float) -> BackupFacts:
+    """`seconds`: how long the repository may take. Its errors are part of the result; others raise HostError."""
+    machine, repository = reach(host), settings.repository.reveal()
+    programs = [settings.restic, "version"], ["tar", "--version"]
+    restic, tar = (_run(host, argv, {}, SCRIPT_SECONDS)[1] for argv in programs)
+    found = BackupFacts(settings=settings, restic=restic_version(restic), has_gnu_tar="GNU tar" in tar)
+    if datadir:
+        found.work_dir = run_python(machine, _DIRECTORY, [settings.work_dir, datadir], Directory)
+    if found.restic < RESTIC_MIN:
+        return found
+    try:
+        found.identity = identity_on(host, settings, seconds)
+        if repository.startswith("/"):
+            found.directory = run_python(machine, _DIRECTORY, [repository], Directory)
+    except (RepositoryError, HostError) as error:
+        found.identity, found.error = "", error
+    return found
+
+
+def identity_on(host: InventoryHost, settings: BackupSettings, seconds: float) -> str:
+    """Return the id of the repository that the host sees, "" if there is none. Raises RepositoryError and HostError."""
+    try:
+        return HostRestic(host, settings, seconds).identity()
+    except RepositoryError as error:
+        if error.reason == "no-repository":
+            return ""
+        raise

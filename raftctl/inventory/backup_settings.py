@@ -1,0 +1,111 @@
+"""Read the inventory's section `backup`. The repository's URL may hold a password, so no error here shows it."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from raftctl.cluster.backups import Schedule
+from raftctl.inventory.fields import Fields, format_duration, is_unset, parse_duration
+from raftctl.inventory.model import Backup
+from raftctl.secret import Secret
+
+HINT: Final = "see docs/operate/backups.md"
+_DAY: Final = 86400.0
+_WEEKDAYS: Final = ("thursday", "friday", "saturday", "sunday", "monday", "tuesday", "wednesday")  # as 1970 began
+_WORDS: Final = {"hourly": "1h", "daily": "02:00", "weekly": "sun 02:00"}
+_TIME: Final = re.compile(r"(?:daily |([a-z]{3,}),? )?([01]?[0-9]|2[0-3]):([0-5][0-9])(?: utc)?")
+_REPOSITORY: Final = re.compile(r"(/|(sftp|s3|rest|b2|azure|gs|swift|rclone):)[^\x00-\x1f\x7f]+")
+_LOGIN: Final = re.compile(r"(://[^/:@]*:)(.*)@")
+
+
+def backup_settings(top: Fields) -> Backup | None:
+    """Return None if backups are off. Raises UsageError. It reads no file: most commands need none of them."""
+    written, usual = top.unchecked("backup"), Backup()
+    if is_unset(written):
+        return None
+    if not isinstance(written, Mapping) or not all(re.fullmatch(r"[\w-]+", str(key)) for key in written):
+        top.fault("backup", "must be a mapping with the keys repository and password_file", hint=HINT)
+    section = top.section("backup")
+    found = Backup(
+        repository=_repository(section),
+        password_file=_secret_file(section, "password_file"),
+        env_file=_secret_file(section, "env_file"),
+        schedule=_schedule(section),
+        keep_seconds=section.duration("keep", usual.keep_seconds, low=1.0, examples="36h or 14d"),
+        archive_interval_seconds=section.duration("archive_interval", usual.archive_interval_seconds, low=1.0),
+        work_dir=section.absolute_path("work_dir", ""),
+        restic=section.absolute_path("restic", ""),
+    )
+    section.done()
+    if is_unset(written.get("repository")):
+        return None
+    if written.get("password_file") is None:
+        hint = "name a file on this machine, with mode 0600. Keep a copy: nobody can restore without it"
+        section.fault("password_file", "is missing: backup.password_file has the repository's password", hint=hint)
+    return found
+
+
+def _repository(section: Fields) -> Secret:
+    if is_unset(written := section.raw("repository")):
+        return Secret("")
+    if not _REPOSITORY.fullmatch(name := str(written).removeprefix("local:")):
+        what = "must be an absolute path, sftp:USER@HOST:/PATH, s3:https://HOST/BUCKET, or another repository of restic"
+        section.fault("repository", what, hint=HINT)
+    if (login := _LOGIN.search(name)) and name.startswith("rest:") and "/" in login[2]:
+        section.fault("repository", "has a / in its password", hint="write it as %2F")
+    return Secret(name)
+
+
+def _secret_file(section: Fields, key: str) -> str:
+    """Somebody may have written the secret itself here."""
+    if (path := section.raw(key)) is not None and not str(path).startswith("/"):
+        section.fault(
+            key, "must be an absolute path", hint='for a file beside the inventory: "{{ inventory_dir }}/NAME"'
+        )
+    return section.absolute_path(key, "")
+
+
+def _schedule(section: Fields) -> Schedule:
+    written = section.text("schedule", "daily")
+    text = " ".join(written.lower().split())
+    text = _WORDS.get(text, text)
+    time = _TIME.fullmatch(text)
+    for number, day in enumerate(_WEEKDAYS):
+        if time and day.startswith(time[1] or ""):
+            return Schedule(7 * _DAY if time[1] else _DAY, number * _DAY + 3600 * int(time[2]) + 60 * int(time[3]))
+    period = 0.0
+    with contextlib.suppress(ValueError):
+        period = parse_duration(text)
+    if period < 1:
+        hint = 'write hourly, daily, weekly, a duration such as 6h, or a time in UTC in quotes: "02:30", "Sun 02:30"'
+        section.fault("schedule", f"{written!r} is not a schedule", hint=hint)
+    return Schedule(period, Schedule().offset_seconds % period)
+
+
+def format_schedule(schedule: Schedule) -> str:
+    day, minutes = divmod(int(schedule.offset_seconds) // 60, 24 * 60)
+    time = f"{minutes // 60:02}:{minutes % 60:02} UTC"
+    texts = {_DAY: f"daily {time}", 7 * _DAY: f"{_WEEKDAYS[day][:3].title()} {time}"}
+    return texts.get(schedule.period_seconds) or _in_days(schedule.period_seconds)
+
+
+def _in_days(seconds: float) -> str:
+    return format_duration(seconds) if seconds % _DAY else f"{seconds / _DAY:.0f}d"
+
+
+def written_backup(backup: Backup) -> dict[str, str]:
+    """Return the section as one would write it, without secrets."""
+    values = {
+        "repository": _LOGIN.sub(r"\1***@", backup.repository.reveal()),
+        "password_file": backup.password_file,
+        "env_file": backup.env_file,
+        "schedule": format_schedule(backup.schedule),
+        "keep": _in_days(backup.keep_seconds),
+        "archive_interval": format_duration(backup.archive_interval_seconds),
+        "work_dir": backup.work_dir,
+        "restic": backup.restic,
+    }
+    return {name: value for name, value in values.items() if value}
