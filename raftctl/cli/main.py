@@ -14,7 +14,7 @@ import typer
 
 from raftctl import __version__
 from raftctl.cli.app import App, Group
-from raftctl.cli.commands import config, controller, generate, member, notify, rotate
+from raftctl.cli.commands import backup, config, controller, generate, member, notify, rotate
 from raftctl.cli.commands.bootstrap import bootstrap, doctor, playbooks
 from raftctl.cli.commands.change_primary import failover, switchover
 from raftctl.cli.commands.check import CheckCommand, check, unknown
@@ -25,6 +25,7 @@ from raftctl.cli.commands.inventory import inventory
 from raftctl.cli.commands.logs import logs
 from raftctl.cli.commands.maintenance import pause, resume
 from raftctl.cli.commands.restart import restart
+from raftctl.cli.commands.restore import restore
 from raftctl.cli.commands.status import status
 from raftctl.cli.commands.web import web
 from raftctl.cli.exit_codes import run_and_exit
@@ -117,6 +118,7 @@ app.command("web")(web)
 app.command("switchover")(switchover)
 app.command("failover")(failover)
 app.command("restart")(restart)
+app.command("restore")(restore)
 app.command("force-members")(force_members)
 app.command("pause")(pause)
 app.command("resume")(resume)
@@ -127,7 +129,7 @@ app.command("explain")(explain)
 app.command("doctor")(doctor)
 app.command("playbooks")(playbooks)
 app.command("inventory")(inventory)
-_GROUPS = {"config": config, "generate": generate, "member": member, "notify": notify, "rotate": rotate}
+_GROUPS = {"backup": backup, "config": config, "generate": generate, "member": member, "notify": notify, "rotate": rotate}
 for name, group in ((name, module.app) for name, module in _GROUPS.items()):
     group.callback()(with_options(lambda _: None))
     app.add_typer(group, name=name)

@@ -102,6 +102,12 @@ def resolve(access: SSHAccess) -> Route:
     )
 
 
+def ssh_command(access: SSHAccess) -> list[str]:
+    """Return the command with which a person logs in as raftctl does."""
+    config = ["-F", os.path.expanduser(access.config_file)] if access.config_file else []  # noqa: PTH111
+    return ["ssh", *config, *(f"-o{name}={value}" for name, value in _own_options(access)), access.host]
+
+
 def _own_options(access: SSHAccess) -> list[tuple[str, str]]:
     own = {
         "port": str(access.port) if access.port != SSH_PORT else "",

@@ -23,7 +23,7 @@ _FIELDS_TIME = (6, 7)  # of the commit here, and of the original one
 # Status variables of a query event that may precede Q_DDL_LOGGED_WITH_XID: their lengths, or how to compute them.
 _QUERY_FIXED = struct.Struct("<IIBHH")  # session, seconds, length of the database's name, error, bytes of variables
 _FIXED_VARIABLES = {0: 4, 1: 8, 3: 4, 4: 6, 7: 2, 8: 2, 9: 8, 10: 4, 13: 3, 16: 1, 18: 2, 19: 1, 20: 1}
-_DATABASES, _DDL_XID = 12, 17
+_CHARSETS, _DATABASES, _DDL_XID = 4, 12, 17
 _DATABASES_UNLISTED = 254  # there are too many names, so none is listed
 _COUNTED_VARIABLES = {5: 1, 6: 1, 11: 2}  # time zone, catalog, invoker: how many length-prefixed strings follow
 
@@ -77,6 +77,9 @@ class Reader:
         part = self._data[self._at : end]
         self._at = end
         return part
+
+    def rest(self) -> bytes:
+        return self.take(len(self._data) - self._at)
 
     def fixed(self, count: int) -> int:
         return int.from_bytes(self.take(count), "little")
@@ -180,6 +183,18 @@ def is_atomic_ddl(body: bytes) -> bool:
             return True
         _skip_variable(variables, code)
     return False
+
+
+def parse_query(body: bytes, *, extra: int = 0) -> tuple[bytes, bytes, int]:
+    """Return a QUERY event's default schema, its text, and the id of the text's collation (0 if it has none).
+
+    `extra`: by how many bytes the fixed part of a derived kind of event is longer."""
+    reader = Reader(body)
+    _, _, database, _, length = _QUERY_FIXED.unpack_from(reader.take(_QUERY_FIXED.size + extra))
+    variables, schema = Reader(reader.take(length)), reader.take(database + 1)[:-1]
+    while variables and (code := variables.fixed(1)) != _CHARSETS:
+        _skip_variable(variables, code)
+    return schema, reader.rest(), variables.fixed(2) if variables else 0
 
 
 def _skip_variable(variables: Reader, code: int) -> None:

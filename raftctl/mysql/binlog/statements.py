@@ -40,9 +40,11 @@ _DOUBT: Final = _Token("doubt", "")  # a version comment that may or may not hav
 class Statement:
     """Reads a statement from left to right, without its comments. `info` is the column of SHOW BINLOG EVENTS."""
 
-    def __init__(self, info: str) -> None:
+    def __init__(self, info: str, *, schema: str = "", doubts: bool = True) -> None:
+        """Without `doubts`, every version comment counts as executed."""
         use = _USE.match(info)
-        self.schema = use[1].replace("``", "`") if use else ""
+        self.schema = use[1].replace("``", "`") if use else schema
+        self._doubts = doubts
         self.text = info[use.end() :] if use else info
         self._at = 0
         self._next = self._read()
@@ -50,6 +52,16 @@ class Statement:
     @property
     def has_ended(self) -> bool:
         return self._next == _END
+
+    @property
+    def upcoming(self) -> str:
+        """The next word, name, string or sign, as it is written."""
+        return self._next.text
+
+    @property
+    def offset(self) -> int:
+        """Where `upcoming` begins in `text`."""
+        return self._at - len(self._next.text)
 
     def take(self, *words: str) -> bool:
         """Go past these keywords or signs if they come next. Write keywords in upper case."""
@@ -86,7 +98,7 @@ class Statement:
     def _read(self) -> _Token:
         while match := _TOKEN.match(self.text, self._at):
             self._at = match.end()
-            if match["opens"] and int(match["version"][:7] or 0) > _OLDEST_SERVER:
+            if self._doubts and match["opens"] and int(match["version"][:7] or 0) > _OLDEST_SERVER:
                 return _DOUBT
             if match.lastgroup in ("quoted", "word", "sign"):
                 return _Token(match.lastgroup, match[0])

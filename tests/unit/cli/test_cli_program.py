@@ -31,6 +31,8 @@ READING = {
     "explain",
     "doctor",
     "playbooks",
+    "backup list",
+    "backup find",
     "config show",
     "member list",
     "generate haproxy",

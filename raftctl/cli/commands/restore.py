@@ -1,0 +1,193 @@
+"""`raftctl restore`: go back to an earlier state, on a server beside the cluster or in the whole cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raftctl.cli.app import Output
+from raftctl.cli.commands.backup import BaseId, History, MysqldOptions, On, text_option
+from raftctl.cli.confirmation import DryRun, Yes, approved, say_plan, show_plan, warn
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.times import local_time, parse_time
+from raftctl.cli.views import render
+from raftctl.cli.views.progress import shown
+from raftctl.errors import RaftctlError, UsageError
+
+if TYPE_CHECKING:
+    from raftctl.backup.restore import Plan, Target
+    from raftctl.cluster.gtid import GTIDSet
+    from raftctl.mysql.binlog.statements import Name
+    from raftctl.operations.backup_places import Place, Places
+
+ToTime = Annotated[
+    str | None, text_option("--to-time", "TIME", "The state at this time; without an offset, in this machine's zone.")
+]
+BeforeGtid = Annotated[str | None, text_option("--before-gtid", "GTID", "The state just before this transaction.")]
+Latest = Annotated[bool, typer.Option("--latest", help="The newest state that the repository has.")]
+Into = Annotated[
+    str | None, text_option("--into", "DIR", "Leave the cluster alone, and start a read-only server in this directory.")
+]
+
+
+@with_options
+def restore(
+    options: Options,
+    to_time: ToTime = None,
+    before_gtid: BeforeGtid = None,
+    latest: Latest = False,
+    into: Into = None,
+    on: On = None,
+    history: History = None,
+    backup: BaseId = None,
+    mysqld_options: MysqldOptions = None,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
+    """Restore the data of an earlier time from the backups.
+
+    With --into, starts a read-only server beside the cluster: on this machine if it has restic and MySQL, else on a
+    replica's host. Without it, the whole cluster goes back, and gives up all later writes. If interrupted, run it again.
+
+    Example: raftctl restore --to-time '2030-12-31 14:59:00' --into /var/tmp/orders
+    """
+    from raftctl.backup.restore import Target
+    from raftctl.cli.this_machine import places_for
+
+    if sum(map(bool, (to_time, before_gtid, latest))) != 1:
+        hint = "`raftctl backup list` shows the times, and `raftctl backup find` the transactions"
+        raise UsageError("give exactly one of --to-time, --before-gtid and --latest", hint=hint)
+    if not into and (on or mysqld_options):
+        raise UsageError("--on and --mysqld-option work only with --into", hint="add --into DIR, or omit them")
+    target = Target(
+        time=parse_time(to_time, "--to-time") if to_time else None,
+        before=_one_gtid(before_gtid or ""),
+        history=history or "",
+        base=backup or "",
+    )
+    places = places_for(options, on)
+    if into:
+        _beside(options, places, target, into, tuple(mysqld_options or ()), dry_run=dry_run)
+    else:
+        _whole_cluster(options, places, target, dry_run=dry_run, yes=yes)
+
+
+def _one_gtid(text: str) -> GTIDSet:
+    from raftctl.cluster.gtid import GTIDSet
+
+    with contextlib.suppress(ValueError):
+        if (gtid := GTIDSet.parse(text)).count() == 1 or not text:
+            return gtid
+    hint = "it has the form UUID:NUMBER; `raftctl backup find` shows them"
+    raise UsageError(f"--before-gtid {text} is not the GTID of one transaction", hint=hint)
+
+
+def _whole_cluster(options: Options, places: Places, target: Target, *, dry_run: bool, yes: bool) -> None:
+    from raftctl.cli.views import backups as views
+    from raftctl.client.cluster import requester
+    from raftctl.operations.cluster_restore import ClusterRestore
+    from raftctl.runner.steps import operation, plan_of
+
+    def report(what: str, done: float | None) -> None:
+        progress(what, done)
+
+    cluster = places.inventory
+    with operation(cluster, "restore", dry_run=dry_run) as runner:
+        with shown() as progress:
+            if target.time is not None or target.before:
+                places.wait_for_archive(target, progress)
+            whole = ClusterRestore(cluster, target, by=requester(), progress=report, timeout=options.timeout)
+            steps = whole.steps()
+        views.note(f"{cluster.name} goes back to {views.describe_point(whole.plan)}")
+        for text in whole.warnings:
+            warn(text)
+        if not approved(f"Restore {cluster.name}?", plan_of(steps), options.output, dry_run=dry_run, yes=yes):
+            return
+        with shown() as progress:
+            runner.run(steps, progress)
+    for text in whole.notes:
+        warn(text)
+    text = f"{cluster.name} has the data of {views.describe_point(whole.plan)}; {whole.primary} is its primary"
+    value = views.plan_value(whole.plan, cluster.host(whole.primary)) | {"primary": whole.primary}
+    render.result([text], value, options.output)
+
+
+def _beside(
+    options: Options, places: Places, target: Target, into: str, mysqld_options: tuple[str, ...], *, dry_run: bool
+) -> None:
+    """This does not ask: it only fills an empty directory."""
+    from msgspec.structs import replace
+
+    from raftctl.backup.jobs import PlanRestore
+    from raftctl.backup.search import Open
+    from raftctl.backup.side_server import RestoreInto
+    from raftctl.cli.views import backups as views
+    from raftctl.inventory.model import ConnectionType
+    from raftctl.operations.backup_places import name_of
+
+    directory = os.path.abspath(os.path.expanduser(into))  # noqa: PTH100, PTH111 (it may be on another host)
+    if not directory.isprintable():
+        raise UsageError(f"{directory!r} has a control character", hint="choose another directory")
+    with shown() as progress:
+        place, _ = places.first(Open(), progress)
+        is_complete = places.wait_for_archive(target, progress)
+        plan = places.run(place, PlanRestore(target=target), progress)
+        job = RestoreInto(route=plan.route, directory=directory, options=mysqld_options)
+        place, _ = places.first(replace(job, dry_run=True), progress)
+    views.say_where(places, place)
+    if place and place.connection is ConnectionType.SSH and not into.startswith("/"):
+        raise UsageError(f"--into {into} would be on {place.name}", hint="give an absolute path of that host")
+    if not is_complete and target.time is None and not target.before:
+        warn(f"the archive reaches to {local_time(plan.time)}; the copy lacks what was written later")
+    for text in plan.warnings:
+        warn(text)
+    lines = views.plan_lines(plan, f"{directory} on {name_of(place)}", before=str(target.before))
+    lines.append("start a read-only server there, without network, events and replication; the cluster stays as it is")
+    (show_plan if dry_run else say_plan)(lines, options.output)
+    if dry_run:
+        return
+    with shown() as progress:
+        places.run(place, job, progress)
+    _say_how_to_use(options, places, place, plan, directory, _table_of(places, place, plan, target))
+
+
+def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name | None:
+    """Return a table that the named transaction has changed."""
+    from raftctl.backup.search import Find
+
+    if not target.before:
+        return None
+    try:
+        found = places.run(place, Find(limit=1, among=target.before, history=plan.route.history), lambda *_: None)
+    except RaftctlError:  # the server runs, and that must be said
+        return None
+    tables = (table for match in found.matches for table in match.tables)
+    return next((table for table in tables if table.name and "".join(table).isprintable()), None)
+
+
+def _say_how_to_use(
+    options: Options, places: Places, place: Place, plan: Plan, directory: str, table: Name | None
+) -> None:
+    from raftctl.cli.views import backups as views
+    from raftctl.mysql.binlog.statement_effects import format_table
+    from raftctl.mysql.binlog.statements import Name
+    from raftctl.operations.backup_places import name_of
+
+    seen, socket, table = places.look(), f"{directory}/mysqld.sock", table or Name("DB", "TABLE")
+    primary = next((host for host in places.inventory.hosts if seen and host.name == seen.state.primary), None)
+    commands = views.commands_for_copy(places.inventory, place, socket, table=table, primary=primary)
+    if options.output is not Output.TABLE:
+        value = {"directory": directory, "socket": socket, "commands": commands}
+        render.emit(views.plan_value(plan, place) | value, options.output)
+        return
+    render.line(f"a read-only server runs in {directory} on {name_of(place)}, with the accounts of that time")
+    for name, title in (
+        ("log_in", "To log in:"),
+        ("copy_back", f"To copy the table {format_table(table)} to the primary (if it exists there, rename that first):"),
+        ("stop", "To stop the server (then delete its directory):"),
+    ):
+        render.line(f"\n{title}")
+        typer.echo(f"  {commands[name]}")

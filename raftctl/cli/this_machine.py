@@ -1,0 +1,68 @@
+"""What this machine offers to backup jobs: a directory for scratch files, and MySQL's programs."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import functools
+import os
+import shutil
+import stat
+import tempfile
+from importlib.util import find_spec
+from pathlib import Path
+
+from raftctl.backup.aside import Mysqld
+from raftctl.backup.side_server import installed_mysqld, require_no_manifest
+from raftctl.client.selection import Selection
+from raftctl.inventory.model import ClusterInventory
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.operations.backup_places import Places
+
+
+def places_for(options: Selection, on: str | None) -> Places:
+    """Raises UsageError."""
+    return Places(options, on=on, scratch=functools.cache(scratch_directory), find_mysqld=_mysqld_for)
+
+
+def scratch_directory() -> Path:
+    """Return a private one. It lasts if it can, because restic's cache saves time. Raises OSError."""
+    with contextlib.suppress(OSError, RuntimeError, ImportError):  # no home, or this is a member's host
+        from raftctl.sandbox.distribution import cache_directory
+
+        directory = cache_directory().absolute() / "backup"
+        # sudo may keep another user's HOME
+        if next(path for path in directory.parents if path.exists()).stat().st_uid == os.geteuid():
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            found = directory.lstat()
+            if (found.st_uid, stat.S_IMODE(found.st_mode)) == (os.geteuid(), 0o700):
+                return directory
+    directory = Path(tempfile.mkdtemp(prefix="raftctl-"))
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    return directory
+
+
+def is_sandbox(cluster: ClusterInventory) -> bool:
+    """Whether its members are processes of this machine."""
+    return bool(cluster.hosts[0].services and find_spec("raftctl.sandbox"))
+
+
+def _mysqld_for(cluster: ClusterInventory) -> Mysqld:
+    if not is_sandbox(cluster):
+        return installed_mysqld()
+    from raftctl.sandbox.distribution import find_or_fetch
+
+    found = find_or_fetch()
+    require_no_manifest(found.mysqld[-1])
+    return Mysqld(command=found.mysqld, version=ServerVersion(*found.version), owner=os.geteuid(), options=found.options)
+
+
+def client_command(cluster: ClusterInventory, program: str) -> list[str]:
+    """Return how the DBA runs a client such as mysqldump. A socket is to follow."""
+    if not is_sandbox(cluster):
+        return [program, "--host=localhost", "--protocol=socket", f"--user={cluster.admin.user}"]
+    from raftctl.sandbox.distribution import find_or_fetch
+
+    *loader, mysql = find_or_fetch().client_argv
+    # This machine's option files may hold the address and password of a real server.
+    return [*loader, str(Path(mysql).with_name(program)), "--no-defaults", "--user=root"]

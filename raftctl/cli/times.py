@@ -1,0 +1,44 @@
+"""Read the times that people type, and write times that they can paste. A time that could mean two is refused."""
+
+from __future__ import annotations
+
+import datetime as dt
+import re
+from typing import Final
+
+from raftctl.errors import UsageError
+
+_TIME: Final = re.compile(
+    r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)?", re.ASCII
+)
+_EXAMPLES: Final = "'2030-12-31 14:59:00' in this machine's time zone, or 2030-12-31T14:59:00.25+01:00"
+
+
+def parse_time(text: str, flag: str, *, now: float | None = None) -> float:
+    """Return Unix seconds. With `now`, a duration means that long ago. Raises UsageError."""
+    from raftctl.inventory.fields import parse_duration
+
+    try:
+        if match := _TIME.fullmatch(text.strip().upper()):
+            return _moment(dt.datetime.fromisoformat(match[1] + (match[2] or "").replace("UTC", "Z")), f"{flag} {text}")
+        if now is not None:
+            return now - parse_duration(text)
+    except (ValueError, OverflowError, OSError):
+        pass
+    hint = f"write for example {'' if now is None else '2h for two hours ago, '}{_EXAMPLES}"
+    raise UsageError(f"{flag} {text!r} is ambiguous, or not a time", hint=hint)
+
+
+def _moment(written: dt.datetime, given: str) -> float:
+    first, second = (written.replace(fold=fold).timestamp() for fold in (0, 1))
+    hint = f"add the offset: {local_time(first)} or {local_time(second)}"  # raises for a year that cannot be shown
+    if first < second:
+        raise UsageError(f"{given} is ambiguous: this machine's clocks were set back, so it came twice", hint=hint)
+    if first > second:
+        raise UsageError(f"{given} does not exist: this machine's clocks were set forward over it", hint=hint)
+    return first
+
+
+def local_time(time: float, timespec: str = "auto") -> str:
+    """Return it in this machine's zone, as in RFC 3339."""
+    return dt.datetime.fromtimestamp(time, dt.UTC).astimezone().isoformat(timespec=timespec)

@@ -1,0 +1,197 @@
+"""Show backups, the transactions that a search has found, and what to do with a restored copy."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from raftctl.backup.catalog import Base, timestamp
+from raftctl.backup.restore import Plan
+from raftctl.backup.search import Found, Listing
+from raftctl.cli.app import Output
+from raftctl.cli.options import Options
+from raftctl.cli.this_machine import client_command
+from raftctl.cli.times import local_time
+from raftctl.cli.views import render
+from raftctl.cli.views.render import Cell, Column
+from raftctl.client.wording import count
+from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost
+from raftctl.mysql.binlog.statement_effects import format_table
+from raftctl.mysql.binlog.statements import Name
+from raftctl.operations.backup_places import Place, Places
+
+_BASES: Final = (
+    *(Column("BACKUP"), Column("FINISHED"), Column("MEMBER", 1), Column("SIZE", 2, right=True)),
+    *(Column("MYSQL", 4), Column("HISTORY", 3)),
+)
+_WINDOWS: Final = (Column("RESTORABLE FROM"), Column("TO"), Column("HISTORY"))
+_MATCHES: Final = (Column("TIME"), Column("GTID"), Column("SIZE", 1, right=True), Column("SUMMARY", wraps=True))
+# With the copy's GTIDs, a dump would turn the binary log off, and no replica would get the rows.
+_DUMP: Final = (
+    *("--set-gtid-purged=OFF", "--single-transaction", "--skip-add-drop-table", "--skip-add-locks"),
+    *("--no-tablespaces", "--hex-blob", "--max-allowed-packet=1G"),
+)
+
+
+def note(text: str) -> None:
+    render.line(text, "cyan", label="note: ", file=sys.stderr)
+
+
+def say_where(places: Places, place: Place) -> None:
+    if place and (why := places.why_not_here()):
+        note(f"this runs on {place.name}. On this machine: {why}")
+
+
+def size_text(size: int) -> str:
+    power = min(max(size.bit_length() - 1, 0) // 10, 4)
+    return f"{size / 1024**power:.1f} {' KMGT'[power]}iB" if power else f"{size} B"
+
+
+def _table(columns: Sequence[Column], rows: Sequence[Sequence[str]], options: Options) -> None:
+    screen = render.console(wide=options.wide)
+    screen.print(render.table(columns, [[Cell(text) for text in row] for row in rows], screen.width))
+
+
+# --- base backups -------------------------------------------------------------------------------------
+
+
+def id_of(base: Base) -> str:
+    return base.copy[:8]
+
+
+def base_value(base: Base) -> dict[str, Any]:
+    """Only a verified copy becomes a base backup."""
+    value = {"id": id_of(base), "finished": timestamp(base.finished), "member": base.member, "gtid_set": base.gtids}
+    return value | {"bytes": base.bytes, "verified": True, "history": base.history, "mysql": base.mysql}
+
+
+def what_it_lacks(base: Base) -> Iterator[str]:
+    if base.emptied:
+        yield f"the backup has no rows of MyISAM and other tables that do not use InnoDB: {', '.join(base.emptied)}"
+    if base.needs_keys:
+        yield f"the backup has encrypted tables, but not their keys: back up the keyring of {base.member} yourself"
+
+
+def show_listing(listing: Listing, options: Options) -> None:
+    if options.output is not Output.TABLE:
+        value = {
+            "backups": [base_value(base) for base in listing.bases],
+            "windows": [
+                {"from": timestamp(one.first), "to": timestamp(one.last), "history": one.history}
+                for one in listing.windows
+            ],
+            "archived_gtid_set": listing.archived,
+            "history": listing.history or None,
+        }
+        render.emit(value, options.output)
+        return
+    if not listing.bases:
+        render.line("the repository has no base backup of this cluster yet; `raftctl backup create` makes one")
+        return
+    bases = [
+        (id_of(one), local_time(one.finished, "seconds"), one.member, size_text(one.bytes), one.mysql, one.history)
+        for one in listing.bases
+    ]
+    _table(_BASES, bases, options)
+    render.line("")
+    _table(_WINDOWS, [(local_time(one.first), local_time(one.last), one.history) for one in listing.windows], options)
+    if any(one.history != listing.history for one in listing.windows):
+        render.line(f"\nthe current history is {listing.history}")
+
+
+# --- searches -----------------------------------------------------------------------------------------
+
+
+def show_found(found: Found, options: Options, *, history: str) -> None:
+    if options.output is not Output.TABLE:
+        transactions = [
+            {"gtid": one.gtid, "time": timestamp(one.time), "tables": list(map(format_table, one.tables))}
+            | {"summary": one.summary, "bytes": one.bytes}
+            for one in found.matches
+        ]
+        end = None if found.complete_to is None else timestamp(found.complete_to)
+        render.emit({"transactions": transactions, "has_more": found.has_more, "archived_to": end}, options.output)
+        return
+    if not found.matches:
+        render.line("the archive has no such transaction")
+        return
+    rows = [(local_time(one.time, "seconds"), one.gtid, size_text(one.bytes), one.summary) for one in found.matches]
+    _table(_MATCHES, rows, options)
+    last = max(reversed(found.matches), key=lambda one: one.removes)
+    point = shlex.join([last.gtid, *(["--history", history] if history else [])])
+    directory = f"/var/tmp/before-{last.gtid[:8]}-{last.gtid.rpartition(':')[2]}"  # noqa: S108 (only a suggestion)
+    render.line(f"\nTo get the data from just before {local_time(last.time, 'seconds')}, {last.summary}")
+    render.line(f"  on a server beside the cluster. Run: raftctl restore --before-gtid {point} --into {directory}")
+    render.line(f"  in the whole cluster, without all later writes. Run: raftctl restore --before-gtid {point}")
+
+
+def not_searched(found: Found, *, is_complete: bool) -> Iterator[str]:
+    """`is_complete`: the archive is known to reach as far as the search was to go."""
+    if found.complete_to is None:
+        yield "nothing of this cluster is archived yet: see `raftctl status`"
+    elif not is_complete:
+        yield f"the archive reaches to {local_time(found.complete_to)}; later transactions were not searched"
+    if found.has_more:
+        yield f"earlier transactions match too. To see more than {len(found.matches)}, use --last, --until or --ddl"
+    if found.gaps:
+        yield f"the archive lacks {count(found.gaps.count(), 'transaction')}, so these were not searched: {found.gaps}"
+    if found.others:
+        yield f"other histories have further transactions. To search them: --history {', or '.join(found.others)}"
+
+
+# --- restores -----------------------------------------------------------------------------------------
+
+
+def describe_point(plan: Plan) -> str:
+    here = local_time(plan.time)
+    return here if here.endswith("+00:00") else f"{here} ({timestamp(plan.time)})"
+
+
+def plan_lines(plan: Plan, where: str, *, before: str = "") -> list[str]:
+    """`before`: the transaction that was named."""
+    base, replayed = plan.route.base, plan.route.gtids - plan.route.base.gtids
+    point = f"just before {before}, which came at {describe_point(plan)}" if before else describe_point(plan)
+    later = f"; leave out {count(plan.left_out.count(), 'later transaction')}" if plan.left_out else ""
+    return [
+        f"fetch the base backup {id_of(base)} of {local_time(base.at, 'seconds')} ({size_text(base.bytes)}) to {where}",
+        f"replay {count(replayed.count(), 'transaction')}, up to {point}{later}",
+    ]
+
+
+def plan_value(plan: Plan, place: Place) -> dict[str, Any]:
+    route = plan.route
+    value = {"time": timestamp(plan.time), "gtid_set": route.gtids, "history": route.history}
+    return value | {"backup": id_of(route.base), "member": place.name if place else None}
+
+
+def commands_for_copy(
+    cluster: ClusterInventory, place: Place, socket: str, *, table: Name, primary: InventoryHost | None
+) -> dict[str, str]:
+    """Return shell commands for this machine. None replaces a table."""
+
+    def client(program: str, *arguments: str) -> list[str]:
+        return [*client_command(cluster, program), f"--socket={socket}", *arguments]
+
+    loading = ["--max-allowed-packet=1G", f"--database={table.schema}"]
+    if primary is None:
+        load = shlex.join(["mysql", "--host=PRIMARY", "--user=USER", "-p", *loading])
+    else:
+        named = [] if "mysql_socket" in primary.unnamed else [f"--socket={primary.mysql_socket}"]
+        load = _on(primary, [*client_command(cluster, "mysql"), *named, *loading])
+    return {
+        "log_in": _on(place, client("mysql"), "-t"),
+        "copy_back": f"{_on(place, client('mysqldump', *_DUMP, '--', *table), '-n')} | {load}",
+        "stop": _on(place, client("mysqladmin", "shutdown"), "-n"),
+    }
+
+
+def _on(place: Place, command: list[str], *ssh_options: str) -> str:
+    if place is None or place.connection is ConnectionType.LOCAL:
+        return shlex.join(command)
+    from raftctl.hosts.ssh.route import ssh_command
+
+    *ssh, host = ssh_command(place.ssh)
+    sudo = ["sudo", "-H"] if place.ssh.become and place.ssh.user != "root" else []
+    return shlex.join([*ssh, *ssh_options, host, shlex.join([*sudo, *command])])

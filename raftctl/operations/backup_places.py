@@ -1,0 +1,193 @@
+"""Choose the machine for a backup job, and wait for the archive.
+
+The cluster is only asked for advice: the inventory, the repository and its password are enough to read backups."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+from raftctl.backup.aside import Mysqld, Progress
+from raftctl.backup.jobs import Job, explained
+from raftctl.backup.restore import Target
+from raftctl.backup.site import Site
+from raftctl.bootstrap.backups import settings_for
+from raftctl.client.cluster import Cluster, open_cluster
+from raftctl.client.lookup import managed_cluster
+from raftctl.client.selection import Selection
+from raftctl.cluster.facts import MemberFacts, MemberReport
+from raftctl.cluster.state import ClusterState
+from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
+from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.operations.backup_jobs import run_on_member
+from raftctl.planner.backup_duties import base_candidates, base_member, newest_summary
+from raftctl.waiting import Deadline
+
+R = TypeVar("R")
+Place = InventoryHost | None  # None is this machine
+
+CANDIDATE_SECONDS: Final = 30.0
+ROUND_SECONDS: Final = 30.0  # how much longer than its interval the archive may take
+REPORT_SECONDS: Final = 2.0  # until a commit shows in the primary's report
+_ASK_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 0.3
+# Another machine may not have these troubles.
+_OF_THE_PLACE: Final = (
+    *("no-repository", "repository", "stalled", "no-zstd", "other-version", "job-failed"),
+    *("no-mysqld", "mysql-version", "no-keyring"),
+)
+
+
+class Seen(NamedTuple):
+    """The newest state, and the reports of the members that answer."""
+
+    state: ClusterState
+    reports: dict[str, MemberReport]
+
+
+def name_of(place: Place) -> str:
+    return place.name if place else "this machine"
+
+
+class Places:
+    """`on`: the only member to use. `scratch` and `find_mysqld` are for this machine. Calls raise RaftctlError."""
+
+    def __init__(
+        self,
+        options: Selection,
+        *,
+        on: str | None,
+        scratch: Callable[[], Path],
+        find_mysqld: Callable[[ClusterInventory], Mysqld],
+    ) -> None:
+        self.inventory = inventory = managed_cluster(options)
+        if inventory.backup is None:
+            hint = "set backup.repository and backup.password_file in the inventory: docs/operate/backups.md"
+            raise UsageError(f"{inventory.name} has no backups", hint=hint)
+        self._only = None if on is None else inventory.host(inventory.full_name(on))
+        if self._only and not self._only.has_mysql:
+            raise UsageError(f"{self._only.name} is a witness", hint="name a member with MySQL")
+        self._options, self._scratch, self._find_mysqld = options, scratch, find_mysqld
+        self._interval_seconds = inventory.backup.archive_interval_seconds
+        self._unfit: dict[str, RaftctlError] = {}
+        self._reported = Deadline(REPORT_SECONDS)
+        self._is_silent = False
+
+    # --- jobs ------------------------------------------------------------------------------------------
+
+    def run(self, place: Place, job: Job[R], progress: Progress) -> R:
+        settings = settings_for(self.inventory, place)
+        assert settings is not None
+        if place is not None:
+            return run_on_member(place, settings, job, progress)
+        with explained():
+            site = Site(settings, self._scratch(), find_mysqld=lambda: self._find_mysqld(self.inventory))
+            return job.run(site, progress)
+
+    def first(
+        self, job: Job[R], progress: Progress, *, replicas_first: bool = False, unless: tuple[str, ...] = ()
+    ) -> tuple[Place, R]:
+        """Run a job that changes nothing on the first machine that can. `unless`: further reasons to try the next."""
+        failed = []
+        for place in self._in_order(replicas_first):
+            if (name := name_of(place)) in self._unfit:
+                continue
+            try:
+                return place, self.run(place, job, progress)
+            except (HostError, RefusedError) as error:
+                if isinstance(error, RefusedError) and error.reason not in (*_OF_THE_PLACE, *unless):
+                    raise
+                self._unfit[name] = error
+                failed.append(error)
+        # That a machine lacks a program says least.
+        telling = min(failed, key=lambda one: not isinstance(one, RefusedError) or one.reason == "no-mysqld")
+        for name, other in self._unfit.items():
+            if not telling.what.endswith(other.what.removeprefix(f"{name}: ")):
+                telling.add_note(of_member(name, other))
+        raise telling
+
+    def why_not_here(self) -> str:
+        error = self._unfit.get(name_of(None))
+        return str(error) if error else ""
+
+    def _in_order(self, replicas_first: bool) -> Iterator[Place]:
+        if self._only:
+            yield self._only
+            return
+        if not replicas_first:
+            yield None
+        seen, hosts = self.look(), {host.name: host for host in self.inventory.hosts if host.has_mysql}
+        primary, answering = (seen.state.primary, seen.reports) if seen else ("", {})
+        replicas = [name for name in (base_candidates(*seen) if seen else ()) if name in hosts and name != primary]
+        yield from (hosts.pop(name) for name in replicas)
+        if replicas_first:
+            yield None
+        yield from sorted(hosts.values(), key=lambda host: (host.name not in answering, host.name == primary))
+
+    def for_a_base(self, progress: Progress) -> InventoryHost:
+        """Return the member that is to make a base backup."""
+        self._cluster.require_quorum()
+        ready: list[str] = []
+        for _ in Deadline(self._options.timeout or CANDIDATE_SECONDS).tries(_POLL_SECONDS):
+            if seen := self.look():
+                ready = base_candidates(*seen)
+                if ready and not any(report.backup for report in seen.reports.values()):
+                    text = "the hosts do not have the settings for backups yet"
+                    raise RefusedError(text, reason="not-set-up", hint="run `raftctl bootstrap`")
+                if (name := self._only.name if self._only else base_member(*seen)) in ready:
+                    return self.inventory.host(name)
+                if ready and name == seen.state.primary and self._only:
+                    break
+            progress("waiting: for a replica that has all the data", None)
+        text = f"{f'{self._only.name} cannot' if self._only else 'no member can'} make a base backup now"
+        why = "it takes a working replica with the primary's rows; the primary makes one only if there is none"
+        hint = f"name one of {', '.join(ready)}, or omit --on" if ready and self._only else "see `raftctl status`"
+        raise RefusedError(text, reason="no-candidate", causes=[why], hint=hint)
+
+    # --- the cluster, if it answers --------------------------------------------------------------------
+
+    @functools.cached_property
+    def _cluster(self) -> Cluster:
+        return open_cluster(self._options)
+
+    def look(self) -> Seen | None:
+        """Return None if no controller answers. That takes long, so they are then not asked again."""
+        if not self._is_silent:
+            with contextlib.suppress(UsageError):  # no certificates
+                answers = self._cluster.fetch_all("/v1/member", _ASK_SECONDS, MemberFacts)
+                if facts := {name: one for name, one in answers.items() if not isinstance(one, str)}:
+                    state = max((one.state for one in facts.values()), key=lambda one: one.version)
+                    return Seen(state, {name: one.report for name, one in facts.items()})
+        self._is_silent = True
+        return None
+
+    def wait_for_archive(self, target: Target, progress: Progress) -> bool:
+        """Wait until the archive has reached `target`, or the start of this command. Return whether it is known to."""
+        deadline = Deadline(self._options.timeout or self._interval_seconds + ROUND_SECONDS)
+        committed = None
+        for _ in deadline.tries(_POLL_SECONDS):
+            is_fresh = self._reported.has_passed
+            if (seen := self.look()) is None:
+                return False
+            jobs = [report.backup.archive for report in seen.reports.values() if report.backup]
+            if any(job.is_foreign for job in jobs) or all(job.error for job in jobs):
+                return False
+            summary, primary = newest_summary(seen.reports), seen.reports.get(seen.state.primary)
+            if summary and target.before and target.before <= summary.archived:
+                return True
+            if summary and target.time is not None and target.time <= summary.complete_to:
+                return True
+            if primary is None or primary.observation is None or primary.backup is None:
+                return False
+            if target.time is not None and target.time > primary.backup.now + REPORT_SECONDS:
+                return False
+            if target.time is None and is_fresh:
+                committed = committed or primary.observation.gtid_executed
+                if summary and committed <= summary.archived:
+                    return True
+            if is_fresh:
+                progress(f"waiting for the archive, which is written every {self._interval_seconds:g} s", None)
+        return False
