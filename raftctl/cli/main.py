@@ -129,7 +129,14 @@ app.command("explain")(explain)
 app.command("doctor")(doctor)
 app.command("playbooks")(playbooks)
 app.command("inventory")(inventory)
-_GROUPS = {"backup": backup, "config": config, "generate": generate, "member": member, "notify": notify, "rotate": rotate}
+_GROUPS = {
+    "backup": backup,
+    "config": config,
+    "generate": generate,
+    "member": member,
+    "notify": notify,
+    "rotate": rotate,
+}
 for name, group in ((name, module.app) for name, module in _GROUPS.items()):
     group.callback()(with_options(lambda _: None))
     app.add_typer(group, name=name)

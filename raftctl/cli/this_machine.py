@@ -54,7 +54,9 @@ def _mysqld_for(cluster: ClusterInventory) -> Mysqld:
 
     found = find_or_fetch()
     require_no_manifest(found.mysqld[-1])
-    return Mysqld(command=found.mysqld, version=ServerVersion(*found.version), owner=os.geteuid(), options=found.options)
+    return Mysqld(
+        command=found.mysqld, version=ServerVersion(*found.version), owner=os.geteuid(), options=found.options
+    )
 
 
 def client_command(cluster: ClusterInventory, program: str) -> list[str]:

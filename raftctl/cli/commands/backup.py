@@ -45,7 +45,9 @@ History = Annotated[str | None, text_option("--history", "ID", "Use this history
 BaseId = Annotated[str | None, text_option("--backup", "ID", "Begin with this base backup [default: the nearest].")]
 MysqldOptions = Annotated[
     list[str] | None,
-    typer.Option("--mysqld-option", metavar="NAME=VALUE", parser=_mysqld_option, help="For the copy's mysqld; repeatable."),
+    typer.Option(
+        "--mysqld-option", metavar="NAME=VALUE", parser=_mysqld_option, help="For the copy's mysqld; repeatable."
+    ),
 ]
 NeverAsks = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command does not ask.")]
 Table = Annotated[str | None, text_option("--table", "DB.TABLE", "Only what changed this table; DB.* for a database.")]
@@ -81,7 +83,9 @@ def create(options: Options, on: On = None, dry_run: DryRun = False, _yes: Never
     base, warnings = made.base, [*views.what_it_lacks(made.base), *made.warnings]
     for text in warnings:
         warn(text)
-    text = f"the base backup {views.id_of(base)} of {base.member} is verified and stored ({views.size_text(base.bytes)})"
+    text = (
+        f"the base backup {views.id_of(base)} of {base.member} is verified and stored ({views.size_text(base.bytes)})"
+    )
     result([text], views.base_value(base) | {"warnings": warnings}, options.output)
 
 

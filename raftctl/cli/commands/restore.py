@@ -50,7 +50,7 @@ def restore(
     """Restore the data of an earlier time from the backups.
 
     With --into, starts a read-only server beside the cluster: on this machine if it has restic and MySQL, else on a
-    replica's host. Without it, the whole cluster goes back, and gives up all later writes. If interrupted, run it again.
+    replica's host. Without it, the whole cluster goes back and gives up all later writes. If interrupted, run it again.
 
     Example: raftctl restore --to-time '2030-12-31 14:59:00' --into /var/tmp/orders
     """
@@ -186,7 +186,10 @@ def _say_how_to_use(
     render.line(f"a read-only server runs in {directory} on {name_of(place)}, with the accounts of that time")
     for name, title in (
         ("log_in", "To log in:"),
-        ("copy_back", f"To copy the table {format_table(table)} to the primary (if it exists there, rename that first):"),
+        (
+            "copy_back",
+            f"To copy the table {format_table(table)} to the primary (if it exists there, rename that first):",
+        ),
         ("stop", "To stop the server (then delete its directory):"),
     ):
         render.line(f"\n{title}")
