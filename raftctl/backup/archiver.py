@@ -124,7 +124,14 @@ class Archiver:
         self._file.truncate()
         self._closes.restart(SEGMENT_SECONDS)
         name, to = secrets.token_hex(8), self.catalog.complete_to(history.history)
-        return Segment(history=history.history, name=name, member=self._site.member.node, before=before, to=to)
+        return Segment(
+            history=history.history,
+            name=name,
+            member=self._site.member.node,
+            position=archived.count(),
+            before=before,
+            to=to,
+        )
 
     def _copy(self, known: GTIDSet, wanted: GTIDSet) -> Copied:
         has_room = partial(require_room, self._site.scratch)

@@ -95,7 +95,7 @@ class Aside:
         """Make the directory if it is missing, and delete all that is in it."""
         with self.as_owner():
             self.directory.mkdir(mode=0o700, exist_ok=True)
-            for path in self.directory.iterdir():
+            for path in sorted(self.directory.iterdir(), key=lambda one: one.suffix == ".json"):  # a mark goes last
                 shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
 
     def remove(self) -> None:

@@ -88,6 +88,7 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     history: str
     name: str
     serial: int = 0
+    position: int = 0  # how many transactions came before it: for a restore without raftctl
     member: str = ""
     epoch: int = 0
     before: GTIDSet = GTIDSet()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import shutil
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,14 +14,11 @@ from raftctl.backup.site import Site
 from raftctl.cluster.backups import Lineage, Order, Summary
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.member_files.backup import BackupSettings
+from raftctl.sandbox.restic import find_or_fetch_restic
 from raftctl.secret import Secret
 from tests.support.mysql_members import MySQLMember, executed
 
 PASSWORD = "the repository's $password"
-
-
-def restic_program() -> str:
-    return shutil.which("restic") or "/tmp/restic/bin/restic"
 
 
 def settings_in(directory: Path) -> BackupSettings:
@@ -31,7 +27,7 @@ def settings_in(directory: Path) -> BackupSettings:
         repository=Secret(str(directory / "repository")),
         password=Secret(PASSWORD),
         work_dir=str(directory / "work"),
-        restic=restic_program(),
+        restic=find_or_fetch_restic(),
     )
 
 

@@ -1,6 +1,6 @@
 """Copy chosen transactions from a running server's binary log into a *segment*, and read segments.
 
-A segment is a binary log file that mysqlbinlog and the applier can read. Its events are the server's, unchanged. Each
+A segment is a binary log file that mysqlbinlog can read. Its events are the server's, unchanged. Each
 run of transactions from another file, or from another request, has a format description event before it.
 
 The server sends its log as it would to a replica, so the files may be encrypted, and none has to be closed first."""
@@ -144,14 +144,21 @@ def _standing_alone(description: bytes) -> bytes:
     return bytes(event) + zlib.crc32(event).to_bytes(4, "little")
 
 
-def _describe(out: IO[bytes], description: bytes) -> None:
-    if out.tell():
-        out.write(description)
+def _describe(out: IO[bytes], description: bytes, *, after: bytes = b"") -> None:
+    """`after`: the description that has held so far, if a rotation is to end it."""
+    if not out.tell():
+        out.write(MAGIC + description + _event(description, EventType.PREVIOUS_GTIDS, bytes(8), _IGNORABLE))
         return
+    if after:
+        out.write(_event(after, EventType.ROTATE, len(MAGIC).to_bytes(8, "little") + b"segment.000001"))
+    out.write(description)
+
+
+def _event(description: bytes, kind: EventType, body: bytes, flags: int = 0) -> bytes:
     time, _, server, _, end, _ = HEADER.unpack_from(description)
-    size = HEADER.size + 8 + 4 * has_checksums(description)
-    no_gtids = HEADER.pack(time, EventType.PREVIOUS_GTIDS, server, size, end + size, _IGNORABLE) + bytes(8)
-    out.write(MAGIC + description + (no_gtids + zlib.crc32(no_gtids).to_bytes(4, "little"))[:size])
+    size = HEADER.size + len(body) + 4 * has_checksums(description)
+    event = HEADER.pack(time, kind, server, size, end + size, flags) + body
+    return (event + zlib.crc32(event).to_bytes(4, "little"))[:size]
 
 
 def transactions(segment: IO[bytes]) -> Iterator[Logged]:
@@ -176,12 +183,15 @@ def transactions(segment: IO[bytes]) -> Iterator[Logged]:
 
 
 def copy_from_segment(segment: IO[bytes], out: IO[bytes], wanted: GTIDSet) -> GTIDSet:
-    """Write a segment with only the `wanted` transactions, and return those that were there."""
+    """Write a relay log with only the `wanted` transactions, and return those that were there.
+
+    Each file of the server numbers its transactions anew. The parallel applier expects that only after a rotation."""
     collected, description = GTIDCollector(), b""
     for one in transactions(segment):
         if has(wanted, one.gtid):
             if one.description is not description:
-                _describe(out, description := one.description)
+                _describe(out, one.description, after=description)
+                description = one.description
             segment.seek(one.offset)
             for at in range(one.offset, one.end, _PART_BYTES):
                 out.write(segment.read(min(_PART_BYTES, one.end - at)))

@@ -28,8 +28,10 @@ USER = "nobody"
 @pytest.fixture
 def home():
     with tempfile.TemporaryDirectory(prefix="odd-") as name:
-        shutil.chown(name, USER)
-        yield Path(name)
+        Path(name).chmod(0o711)
+        (made := Path(name, "home")).mkdir()
+        shutil.chown(made, USER)
+        yield made
 
 
 @pytest.fixture
