@@ -64,6 +64,18 @@ all:
             # urls: ["slack://T0/B0/TOKEN"]    # example: Apprise URLs, a list or one string. They are secrets
             # urls_file: /home/dba/orders.urls # example: more URLs, one in each line. On this machine, with mode 0600
 
+          backup:                              # docs/operate/backups.md. After a change, run `raftctl bootstrap`
+            repository: none                   # restic's: a directory that all hosts share, sftp:USER@HOST:/PATH or
+                                               # s3:https://HOST/BUCKET. With password_file, it turns backups on
+            # password_file: /home/dba/orders.password   # example. On this machine, with mode 0600. Keep a copy elsewhere
+            # env_file: /home/dba/orders.env   # example; likewise. Lines of NAME=VALUE for restic, such as AWS_ACCESS_KEY_ID
+            schedule: daily                    # base backups, in UTC: hourly | daily (at 02:00) | weekly (Sun 02:00) |
+                                               # "02:30" | "Sun 02:30" | a duration such as 6h
+            keep: 14d                          # how far back a restore must reach
+            archive_interval: 60s              # the longest time until a commit is in the repository
+            work_dir: /var/lib/mysql-files     # on each host: room for one copy of the data, where mysqld may write
+            # restic: /opt/restic/restic       # example; default: the restic in /usr/local/bin or /usr/bin
+
       hosts:
         # If several replicas have the same data, the highest raftctl_priority wins. raftctl_zone is only for your information.
         db1: {ansible_host: 192.0.2.11, raftctl_zone: a, raftctl_priority: 100}

@@ -1,5 +1,5 @@
 ---
-# Install MySQL and raftctl on new hosts. A second run changes nothing.
+# Install MySQL and raftctl on new hosts, and restic if backups are on. A second run changes nothing.
 - name: Install packages
   hosts: "{{ cluster | default('all') }}"
   become: true
@@ -9,12 +9,18 @@
   vars:
     mysql_packages: [mysql-server]
     mysql_unit: "{{ mysql_service }}"
+    epel_package: epel-release
+    backup_settings: "{{ raftctl_settings.backup if raftctl_settings.backup | default(none) is mapping else {} }}"
   tasks:
     - name: Install Python for raftctl
       ansible.builtin.package:
         name: "{{ 'python3' if ansible_facts.python.version.minor >= 11 else 'python3.11' }}"  # beside the default one
         state: present
       timeout: "{{ package_seconds }}"
+
+    - name: Install what backups need
+      ansible.builtin.include_tasks: tasks/install_restic.yml
+      when: has_mysql and backup_settings.repository | default('none', true) != 'none'
 
     - name: Install and start MySQL
       when: has_mysql

@@ -150,6 +150,13 @@
       changed_when: stopped is changed
       when: is_primary and (stopped is changed or inventory_hostname == chosen)
 
+    # These units exist only while they run. The repository stays as it is.
+    - name: Stop the backup jobs
+      ansible.builtin.command:
+        argv: [systemctl, stop, raftctl-archive.service, raftctl-base.service]
+      changed_when: false
+      failed_when: false
+
     - name: Delete the command, unless a package owns it
       ansible.builtin.command:
         argv: [find, /usr/bin/raftctl, -lname, /opt/raftctl/raftctl, -print, -delete]

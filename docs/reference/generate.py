@@ -95,6 +95,7 @@ default.
 `bootstrap` reads the section `raftctl:` when it creates the cluster. Afterwards the cluster's own log has the settings:
 `raftctl config show` lists them, and `raftctl config set` changes {changeable}.
 With `engine: group`, it also changes {in_group}.
+To change `backup`, `notify` or `hooks`, edit the inventory and run `bootstrap` again.
 
 ```yaml
 {(ROOT / "inventory.example.yaml").read_text()}```

@@ -51,6 +51,8 @@ def bring_up(
     with exclusive(directory):
         before = load(directory) if exists(directory) else None
         shape = shape or (before.shape if before else Shape())
+        if backup:
+            progress("looking for restic", None)
         sandbox = open_or_plan(directory, replace(shape, settings={**shape.settings, **(backup or {})}))
         sandbox.write_inventory()
         cluster = load_inventory(sandbox.inventory).cluster(CLUSTER)  # refuse a wrong --set before starting anything

@@ -1,4 +1,4 @@
-# A host that MySQL is yet to be installed on, from a directory, without a network; see container_image.py.
+# A host that MySQL and restic are yet to be installed on, from a directory, without a network; see container_image.py.
 ARG HOST
 FROM ${HOST}
 # /srv/packages has what the host above had; /srv/newer the same server as a newer package
@@ -6,8 +6,8 @@ RUN export DEBIAN_FRONTEND=noninteractive \
  && apt-get update -qq -o Acquire::Check-Valid-Until=false \
  && apt-get install -y -qq --no-install-recommends python3-apt \
  && mkdir /srv/packages /srv/newer && cd /srv/packages \
- && apt-get download -q mysql-server mysql-server-core mysql-client mysql-client-core mysql-common \
- && apt-get purge -y -qq 'mysql-*' && rm -rf /etc/mysql /var/log/mysql \
+ && apt-get download -q mysql-server mysql-server-core mysql-client mysql-client-core mysql-common restic \
+ && apt-get purge -y -qq 'mysql-*' restic && rm -rf /etc/mysql /var/log/mysql \
  && dpkg-deb -R mysql-server_*.deb /tmp/newer && sed -i 's/^Version: .*/&+newer/' /tmp/newer/DEBIAN/control \
  && dpkg-deb -b -Zgzip /tmp/newer /srv/newer && rm -r /tmp/newer \
  && for directory in /srv/packages /srv/newer; do \

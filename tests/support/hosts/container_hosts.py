@@ -130,7 +130,7 @@ class ContainerHosts:
         subprocess.run(["docker", "rm", "--force", "--volumes", *containers], capture_output=True, check=False)
         subprocess.run(["docker", "network", "rm", self._network], capture_output=True, check=False)
 
-    def write_inventory(self, names: Sequence[str], *, engine: str = "semi-sync") -> None:
+    def write_inventory(self, names: Sequence[str], *, engine: str = "semi-sync", **settings: object) -> None:
         variables = {
             "ansible_user": "dba",
             "ansible_ssh_private_key_file": str(self.directory / "key"),
@@ -139,6 +139,7 @@ class ContainerHosts:
                 "engine": engine,
                 "failover": {"cooldown": "0s"},
                 "raft": {"election_timeout": CALM_ELECTION_TIMEOUT},
+                **settings,
             },
         }
         if self._has_password:
@@ -173,6 +174,11 @@ class ContainerHosts:
 
     def address(self, name: str) -> str:
         return f"{self._subnet}.{10 + int(name.removeprefix('db'))}"
+
+    @property
+    def gateway(self) -> str:
+        """This machine's address in the hosts' network."""
+        return f"{self._subnet}.9"
 
     def layout(self, name: str) -> Layout:
         return self.layouts.get(name, DEBIAN)
