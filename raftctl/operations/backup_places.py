@@ -31,7 +31,7 @@ Place = InventoryHost | None  # None is this machine
 
 CANDIDATE_SECONDS: Final = 30.0
 ROUND_SECONDS: Final = 30.0  # how much longer than its interval the archive may take
-REPORT_SECONDS: Final = 2.0  # until a commit shows in the primary's report
+REPORT_SECONDS: Final = 1.5  # until a commit shows in the primary's report
 _ASK_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.3
 # Another machine may not have these troubles.
