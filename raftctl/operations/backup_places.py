@@ -20,7 +20,7 @@ from raftctl.client.lookup import managed_cluster
 from raftctl.client.selection import Selection
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.state import ClusterState
-from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
+from raftctl.errors import RaftctlError, RefusedError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.operations.backup_jobs import run_on_member
 from raftctl.planner.backup_duties import base_candidates, base_member, newest_summary
@@ -64,14 +64,15 @@ class Places:
         find_mysqld: Callable[[ClusterInventory], Mysqld],
     ) -> None:
         self.inventory = inventory = managed_cluster(options)
-        if inventory.backup is None:
+        self._settings = settings_for(inventory, None)
+        if self._settings is None:
             hint = "set backup.repository and backup.password_file in the inventory: docs/operate/backups.md"
             raise UsageError(f"{inventory.name} has no backups", hint=hint)
         self._only = None if on is None else inventory.host(inventory.full_name(on))
         if self._only and not self._only.has_mysql:
             raise UsageError(f"{self._only.name} is a witness", hint="name a member with MySQL")
         self._options, self._scratch, self._find_mysqld = options, scratch, find_mysqld
-        self._interval_seconds = inventory.backup.archive_interval_seconds
+        self._interval_seconds = self._settings.archive_interval_seconds
         self._unfit: dict[str, RaftctlError] = {}
         self._reported = Deadline(REPORT_SECONDS)
         self._is_silent = False
@@ -79,7 +80,7 @@ class Places:
     # --- jobs ------------------------------------------------------------------------------------------
 
     def run(self, place: Place, job: Job[R], progress: Progress) -> R:
-        settings = settings_for(self.inventory, place)
+        settings = settings_for(self.inventory, place) if place else self._settings
         assert settings is not None
         if place is not None:
             return run_on_member(place, settings, job, progress)
@@ -97,7 +98,7 @@ class Places:
                 continue
             try:
                 return place, self.run(place, job, progress)
-            except (HostError, RefusedError) as error:
+            except RaftctlError as error:
                 if isinstance(error, RefusedError) and error.reason not in (*_OF_THE_PLACE, *unless):
                     raise
                 self._unfit[name] = error

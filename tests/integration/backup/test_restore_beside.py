@@ -24,6 +24,7 @@ from raftctl.backup.side_server import RestoreInto, installed_mysqld
 from raftctl.errors import HostError, RefusedError
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.connection.errors import ReadOnly
+from raftctl.secret import Secret
 from tests.support.backups import PASSWORD, BackedUp, silent
 from tests.support.mysql_members import start_members
 from tests.support.program import run_program, start_program
@@ -127,7 +128,8 @@ def test_the_printed_command_takes_over_from_a_killed_one(lost, home):
 
     commands = value_of(*command)["commands"]
     assert refusal(*command) == "not-empty"
-    with connect(Endpoint(user="root", unix_socket=f"{copy}/mysqld.sock"), connect_timeout=30, timeout=30) as conn:
+    root = Endpoint(user="root", password=Secret(""), unix_socket=f"{copy}/mysqld.sock")
+    with connect(root, connect_timeout=30, timeout=30) as conn:
         assert conn.server_pid() == int((copy / "mysqld.pid").read_text())
         assert conn.scalar("SELECT CONCAT(@@event_scheduler, @@skip_networking)") == "OFF1"
         assert not conn.query("SHOW REPLICA STATUS")
