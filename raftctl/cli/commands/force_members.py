@@ -128,7 +128,7 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
         ForceReason.SURVIVOR_SILENT: "start this member's controller and mysqld. If `force-members` was interrupted, "
         f"run that command again, without `--dry-run`. If the member is lost, leave out its name. {named}",
         ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",
-        ForceReason.UNSOUND_DATA: "name a member with intact data too, or restore a backup: docs/operate/recovery.md",
+        ForceReason.UNSOUND_DATA: "name a member with intact data too, or restore a backup: docs/operate/backups.md",
         ForceReason.NOT_NEEDED: "if writes still fail, see `raftctl status`. Also name every member that an "
         "interrupted `force-members` has stopped. To exclude a working primary: stop its mysqld, remove its name "
         "from the command, and add --fence",

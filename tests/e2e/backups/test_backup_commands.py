@@ -1,0 +1,109 @@
+"""The commands of docs/operate/backups.md as they stand there, and those that raftctl prints, on one sandbox."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from raftctl.errors import UsageError
+from raftctl.sandbox.cluster import open_sandbox
+from raftctl.sandbox.restic import find_or_fetch_restic
+from tests.support.cluster_logs import watched_sandbox
+from tests.support.program import ROOT, run_program
+from tests.support.programs.page_commands import page_commands
+from tests.support.stage import CALM
+from tests.support.waiting import wait_until
+
+pytestmark = [
+    pytest.mark.mysql,
+    pytest.mark.timeout(1200),
+    pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("jq"), reason="needs root and jq"),
+]
+
+
+@pytest.fixture
+def home():
+    with tempfile.TemporaryDirectory(prefix="rc-") as name:
+        home = Path(name, "b")
+        try:
+            with watched_sandbox(home / "s", in_containers=False):
+                yield home
+        finally:
+            with contextlib.suppress(UsageError):
+                open_sandbox(home / "s").down(purge=True)
+            for file in home.glob("*/mysqld.pid"):
+                with contextlib.suppress(OSError):
+                    os.kill(int(file.read_text()), signal.SIGKILL)
+
+
+@pytest.fixture
+def page(home, distribution, tmp_path):
+    *loader, mysql = distribution.client_argv
+    clients = ("mysql", "mysqldump", "mysqladmin", "mysqlbinlog")
+    scripts = {name: shlex.join([*loader, str(Path(mysql).with_name(name))]) for name in clients}
+    scripts["restic"] = shlex.quote(find_or_fetch_restic())
+    scripts["raftctl"] = shlex.join(["env", f"PATH={os.environ['PATH']}", sys.executable, "-m", "raftctl"])
+    scripts["mysqld"] = (
+        f'first=$1; shift; {shlex.join(distribution.mysqld)} "$first" {shlex.join(distribution.options)}'
+    )
+    for name, script in scripts.items():
+        (tmp_path / name).write_text(f'#!/bin/sh\n{script} "$@"\n')
+        (tmp_path / name).chmod(0o755)
+    text = (ROOT / "docs/operate/backups.md").read_text().replace("/tmp/b", str(home))
+    (tmp_path / "page.md").write_text(text.replace("sandbox up ", f"sandbox up --set {CALM[0]} "))
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TZ": "IST-5:30"}
+    with page_commands(tmp_path / "page.md", tmp_path, environment, home_ssh=tmp_path, seconds=1100) as commands:
+        yield commands
+
+
+def test_the_page_and_the_printed_commands_work(page, home, distribution):
+    def raftctl(*arguments):
+        return run_program("-i", f"{home}/s/inventory.yaml", *arguments, timeout=300)
+
+    def value_of(*arguments):
+        done = raftctl(*arguments, "-o", "json")
+        assert done.returncode == 0, done.stderr
+        return json.loads(done.stdout)
+
+    def sql(member, text):
+        login = [*distribution.client_argv, "--no-defaults", "-uroot", "-S", f"{home}/s/{member}/run/mysqld.sock"]
+        return subprocess.run([*login, "-Ne", text], capture_output=True, text=True, timeout=60).stdout.split()
+
+    def wait_for_orders(*ids):
+        wait_until(
+            lambda: all(sql(name, "TABLE shop.orders") == list(ids) for name in ("db1", "db2", "db3")),
+            what=f"the orders {ids} on all members",
+            timeout=60,
+        )
+
+    page.run_until("backup verify")
+    primary, replica = value_of("status")["primary"], value_of("backup", "list")["backups"][-1]["member"]
+    assert "(no-candidate)" in raftctl("backup", "create", "--on", primary).stderr
+    assert not list(home.glob("s/*/copies/raftctl-verify"))
+    page.run_until("--into")
+    wait_for_orders("1", "2")
+
+    # A search finds what has happened a moment ago, and a member's host restores it as well as this machine does.
+    sql(primary, "INSERT INTO shop.orders VALUES (3); DROP TABLE shop.orders")
+    printed = re.search(r"Run: raftctl (.* --into .*)", raftctl("backup", "find", "--table", "shop.orders").stdout)[1]
+    restored = value_of(*shlex.split(printed), "--into", f"{home}/second", "--on", replica)
+    assert restored["member"] == replica
+    for name in ("copy_back", "stop"):
+        subprocess.run(["bash", "-o", "pipefail", "-c", restored["commands"][name]], check=True, timeout=120)
+    wait_for_orders("1", "2", "3")
+
+    page.run_until("--yes")
+    wait_for_orders("1", "2")
+    assert page.run_until("mysqlbinlog").endswith("orders\n1,2\n")
+    page.run_until("sandbox down")
