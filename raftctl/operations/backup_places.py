@@ -166,7 +166,7 @@ class Places:
         return None
 
     def wait_for_archive(self, target: Target, progress: Progress) -> bool:
-        """Wait until the archive has reached `target`, or the start of this command. Return whether it is known to."""
+        """Wait until the archive has reached `target`, or the start of this command. False if that is not certain."""
         deadline = Deadline(self._options.timeout or self._interval_seconds + ROUND_SECONDS)
         committed = None
         for _ in deadline.tries(_POLL_SECONDS):

@@ -52,7 +52,7 @@ def restore(
     With --into, starts a read-only server beside the cluster: on this machine if it has restic and MySQL, else on a
     replica's host. Without it, the whole cluster goes back and gives up all later writes. If interrupted, run it again.
 
-    Example: raftctl restore --to-time '2030-12-31 14:59:00' --into /var/tmp/orders
+    Example: raftctl restore --to-time '2030-12-31 14:59' --into /var/tmp/old
     """
     from raftctl.backup.restore import Target
     from raftctl.cli.this_machine import places_for
@@ -184,13 +184,11 @@ def _say_how_to_use(
         render.emit(views.plan_value(plan, place) | value, options.output)
         return
     render.line(f"a read-only server runs in {directory} on {name_of(place)}, with the accounts of that time")
-    for name, title in (
-        ("log_in", "To log in:"),
-        (
-            "copy_back",
-            f"To copy the table {format_table(table)} to the primary (if it exists there, rename that first):",
-        ),
-        ("stop", "To stop the server (then delete its directory):"),
-    ):
-        render.line(f"\n{title}")
-        typer.echo(f"  {commands[name]}")
+    titles = {
+        "log_in": "To log in:",
+        "copy_back": f"To copy {format_table(table)} to the primary (if it exists there, name another --database):",
+        "stop": "To stop the server (then delete its directory):",
+    }
+    for name, command in commands.items():
+        render.line(f"\n{titles[name]}")
+        typer.echo(f"  {command}")

@@ -115,7 +115,7 @@ def show_found(found: Found, options: Options, *, history: str) -> None:
         render.emit({"transactions": transactions, "has_more": found.has_more, "archived_to": end}, options.output)
         return
     if not found.matches:
-        render.line("the archive has no such transaction")
+        render.line("the archive has no such transaction; `raftctl backup list` shows how far back it reaches")
         return
     rows = [(local_time(one.time, "seconds"), one.gtid, size_text(one.bytes), one.summary) for one in found.matches]
     _table(_MATCHES, rows, options)
@@ -169,7 +169,7 @@ def plan_value(plan: Plan, place: Place) -> dict[str, Any]:
 def commands_for_copy(
     cluster: ClusterInventory, place: Place, socket: str, *, table: Name, primary: InventoryHost | None
 ) -> dict[str, str]:
-    """Return shell commands for this machine. None replaces a table."""
+    """Return shell commands for this machine. The copy fails rather than replace a table."""
 
     def client(program: str, *arguments: str) -> list[str]:
         return [*client_command(cluster, program), f"--socket={socket}", *arguments]
