@@ -73,7 +73,7 @@ async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path:
         notify("READY=1")
         await asyncio.wait({running, stopping, superseded}, return_when=asyncio.FIRST_COMPLETED)
         if superseded.done():
-            logger.warning("restarting, to join the cluster again after `raftctl force-members`")
+            logger.warning("restarting, to join the cluster again after `raftctl force-members` or a restore")
         elif not running.done():
             logger.info("stopping")
             await node.role_hooks.leave()  # in a shutdown, the network goes next

@@ -45,8 +45,9 @@ from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
+from raftctl.durable_file import sync_directory
 from raftctl.hosts.services import local_services
-from raftctl.member_files import incarnation
+from raftctl.member_files import incarnation, restore_mark
 from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
@@ -70,6 +71,7 @@ class Node:
         self.config = config
         self.name = config.node
         self._directory = Path(config.directory)
+        self.restore = restore_mark.HOLD.load(self._directory)  # first: a restore changes what is read below
         self._current = incarnation.read(self._directory)
         self.superseded = asyncio.Event()  # this process must end; the next one joins a later incarnation
         self.started = False  # the log has been read
@@ -236,6 +238,12 @@ class Node:
 
         Raises the errors of `RaftNode.start`, and CorruptLogError if the Raft log was deleted. Any other error is a
         bug."""
+        if self.restore is not None:
+            logger.warning("this controller waits until `%s` has finished", self.restore.command)
+            await until(lambda: not restore_mark.HOLD.load(self._directory), timeout=math.inf, every=0.2)
+            sync_directory(self._directory)  # if the mark came back, a restore would not archive the next writes
+            self.superseded.set()
+            return
         owner = incarnation.LogOwner(self._current.incarnation, self.config.member.uid)
         incarnation.require_log(self._directory, owner)
         await self.raft.start()  # locks the log

@@ -15,6 +15,7 @@ from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 STILL_SECONDS: Final = 15.0
 _LOGS: Final = "see `raftctl logs {member}`"
+RESTORING: Final = "it waits for the end of"  # a controller's whole answer during a restore, before the command
 
 # What to do instead of waiting, if nothing makes progress.
 AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
@@ -81,6 +82,9 @@ def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
             known = losses | {Loss.ITSELF} | (set() if row.raft.state else {Loss.ITS_CONTROLLER})
         return issue.member not in broken and not known.isdisjoint(issue.code.entry.follows)
 
+    if any((row.controller_error or "").startswith(RESTORING) for row in lost.values()):
+        finish = "wait for the restore. If it was interrupted, run the same command again"
+        return Problem(causes, tuple(filter(follows, status.issues)), finish)
     steps: dict[str, list[str]] = {}
     for issue in causes:
         steps.setdefault(issue.code.entry.revive, []).append(str(issue.member))

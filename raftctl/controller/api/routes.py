@@ -57,6 +57,7 @@ from raftctl.migrations.old_names import todays_body, with_old_fields
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import tolerance_of_answers
 from raftctl.planner.reports import news
+from raftctl.status.advice import RESTORING
 from raftctl.status.build import build_status
 from raftctl.status.evidence import Answer
 from raftctl.status.model import ClusterStatus
@@ -139,6 +140,8 @@ class Api:
     @web.middleware
     async def _require_start(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Answer 503 until the controller has read its log."""
+        if restore := self._node.restore:
+            return _answer(503, reason="restoring", text=f"{RESTORING} `{restore.command}`")
         if not self._node.started:
             return _answer(503, reason="starting", text="the controller is starting")
         return await handler(request)

@@ -1,0 +1,272 @@
+"""The jobs of a restore of the whole cluster. `operations/cluster_restore.py` has their order.
+
+The member gets the proven copy by CLONE, from a mysqld on loopback. So MySQL puts each file where the DBA wants it, and
+encrypts it with the member's own keys."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import socket
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from raftctl.backup import restore
+from raftctl.backup.archiver import Archiver
+from raftctl.backup.aside import SERVER_STALL_SECONDS, Aside, Progress
+from raftctl.backup.catalog import ForeignRepository, History, Route
+from raftctl.backup.event_statuses import Events, events_at
+from raftctl.backup.jobs import Job
+from raftctl.backup.link import Link
+from raftctl.backup.programs import require_room
+from raftctl.backup.site import Site
+from raftctl.cluster.backups import Lineage, Order
+from raftctl.cluster.codec import from_json, to_json
+from raftctl.cluster.names import ADMIN_USER
+from raftctl.errors import MySQLError, RaftctlError, RefusedError
+from raftctl.member_files import clone_mark
+from raftctl.member_files.config import load_secrets
+from raftctl.mysql import accounts, copies, restoring
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.erasing import clear
+from raftctl.mysql.observe.files import innodb_bytes
+from raftctl.mysql.profile import profile_for
+from raftctl.mysql.replication import clone
+from raftctl.mysql.replication.replica import Source
+from raftctl.waiting import Deadline, retry
+
+_NAME: Final = "restore"
+_LOOPBACK: Final = "127.0.0.1"
+_EVENTS: Final = "events.json"
+_TURN_SECONDS: Final = 60.0  # for the job of an interrupted command to end
+_REHEARSAL_SECONDS: Final = 15.0
+_AGAIN: Final = "see mysqld's error log, and run the same command again"
+_AS_DONOR: Final = (
+    *("--skip-networking=OFF", f"--bind-address={_LOOPBACK}", "--auto-generate-certs=ON", "--offline-mode=ON"),
+    *("--plugin-load-add=mysql_clone.so", "--server-id=0"),
+)
+
+
+class CheckFit(Job[None], frozen=True, kw_only=True):
+    """Refuse if this member could not take the restored data. Changes nothing."""
+
+    route: Route
+
+    def run(self, site: Site, progress: Progress) -> None:
+        progress("checking the version and the free space", None)
+        aside, base = Aside(Path(site.settings.work_dir, f"raftctl-{_NAME}"), site.mysqld), self.route.base
+        if not aside.directory.exists():  # else `build` checks, once the earlier copy has made room
+            restore.require_fit(self.route, site.mysqld, aside.directory)
+        with site.connect() as conn:
+            _require_room_for(conn, base.bytes)
+            here, there = _layout(copies.read_setup(conn).data), _layout(base.options)
+        if causes := [f"{name} is {here[name]}, and was {was}" for name, was in there.items() if here[name] != was]:
+            hint = "initialize the members' data directories with the values of the backup"
+            raise RefusedError("its mysqld could not start on the backup", reason="settings", causes=causes, hint=hint)
+
+
+def _layout(options: tuple[str, ...]) -> dict[str, str]:
+    """Return the settings that no data directory can change. The names of the system tablespace's files may differ."""
+    fixed = r"--loose-(lower_case_table_names|innodb_page_size|innodb_data_file_path)=(.*)"
+    found = filter(None, (re.fullmatch(fixed, option) for option in options))
+    return {one[1]: re.sub(r"(^|;)[^:;]*:|:max:.*", r"\1", one[2].lower()) for one in found}
+
+
+def _require_room_for(conn: Connection, size: int) -> None:
+    """CLONE deletes the old data first."""
+    require_room(Path(variables.read(conn, "datadir")), size - innodb_bytes(conn))
+
+
+class IsForeign(Job[bool], frozen=True, kw_only=True):
+    """Whether the repository refuses the transactions of this cluster."""
+
+    order: Order
+
+    def run(self, site: Site, progress: Progress) -> bool:
+        progress("reading the repository", None)
+        try:
+            site.repository.catalog().history_for(self.order, time.time())
+        except ForeignRepository:
+            return True
+        return False
+
+
+class Build(Job[None], frozen=True, kw_only=True):
+    """Build the copy, and prove that this member's mysqld can take it. `is_rehearsed`: an earlier job has done that."""
+
+    plan: restore.Plan
+    is_rehearsed: bool = False
+
+    def run(self, site: Site, progress: Progress) -> None:
+        with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
+            aside, route = site.aside(_NAME), self.plan.route
+
+            def note_events(conn: Connection) -> None:
+                events = events_at(site, route, self.plan.time, aside, conn)
+                with aside.new_file(aside.directory / _EVENTS) as file:
+                    file.write(to_json(events))
+
+            is_built = restore.is_built(aside, route) and aside.read(aside.directory / _EVENTS)
+            if not (is_built or restore.advance(site.repository, route, aside, progress, then=note_events)):
+                restore.build(site.repository, route, aside, progress, then=note_events)
+            with site.connect() as conn:
+                _require_room_for(conn, aside.size())
+            if not self.is_rehearsed:
+                progress("checking that mysqld can take the copy", None)
+                with _donor(site, aside, route) as (_, donor):
+                    _rehearse(site, donor, aside.directory)
+
+
+def _rehearse(site: Site, donor: Source, existing: Path) -> None:
+    try:
+        with site.connect() as conn:
+            retry(
+                lambda: restoring.rehearse_clone(conn, donor, existing),
+                MySQLError,
+                timeout=_REHEARSAL_SECONDS,
+                every=3.0,
+            )
+    except MySQLError as error:
+        hint = "wait for a backup or rebuild that is under way. With SELinux, turn on mysql_connect_any"
+        raise RefusedError("its mysqld cannot CLONE the copy", reason="no-clone", causes=[error], hint=hint) from None
+
+
+@contextlib.contextmanager
+def _donor(site: Site, aside: Aside, route: Route) -> Iterator[tuple[Connection, Source]]:
+    """Run a mysqld on the copy, and give raftctl's account there the password of today."""
+    with site.connect() as conn, socket.create_server((_LOOPBACK, 0)) as free:
+        port, options = free.getsockname()[1], restoring.donor_options(conn)
+    password = load_secrets(site.member.secrets_file).password(ADMIN_USER)
+    with aside.running([*route.base.options, *options, *_AS_DONOR, f"--port={port}"]) as copy:
+        _require_planned(copy, route)
+        accounts.create_admin(copy, password, profile_for(site.member.engine).admin_privileges)
+        yield copy, Source(host=_LOOPBACK, port=port, user=ADMIN_USER, password=password, authority="")
+
+
+def _require_planned(conn: Connection, route: Route) -> None:
+    if (found := variables.gtid_executed(conn)) != route.gtids:
+        causes = [f"it has {found or 'none'}", f"the plan has {route.gtids}"]
+        raise RefusedError("mysqld does not have the planned transactions", reason="not-proven", causes=causes)
+
+
+class Archive(Job[None], frozen=True, kw_only=True):
+    """Archive all of `order.kept`; writes have stopped. Without an order: what the working cluster has kept so far.
+
+    `is_salvage`: these data may be broken, so they must not begin a history, which would then be the newest."""
+
+    order: Order | None = None
+    is_salvage: bool = False
+
+    def run(self, site: Site, progress: Progress) -> None:
+        progress("archiving the last writes", None)
+        with Link(site.member.directory, None) as link:
+            order, now = self.order or link.ask(), time.time()
+        if order is None or order.executed is None:
+            return
+        with contextlib.closing(Archiver(site)) as archiver:
+            if self.is_salvage and not archiver.catalog.history_for(order, now).snapshot:
+                return
+            while not archiver.archive(order, at=now if self.order and not self.is_salvage else None):
+                pass
+            assert archiver.history is not None
+            if self.order and (missing := order.kept - archiver.catalog.archived(archiver.history.history)):
+                raise RefusedError(f"it lacks the transactions {missing}", reason="lacks-logs")
+
+
+class BeginHistory(Job[None], frozen=True, kw_only=True):
+    """Tell the repository that the cluster with this `lineage` goes on from the end of `route`."""
+
+    lineage: Lineage
+    route: Route
+
+    def run(self, site: Site, progress: Progress) -> None:
+        progress("beginning a new history in the repository", None)
+        catalog = site.repository.catalog()
+        # Another host's clock may have dated the others, and no time may belong to two histories.
+        began = round(max(time.time(), *map(catalog.complete_to, catalog.histories)) + 0.001, 6)
+        history = History.new(self.lineage, 0, self.route.gtids, began=began, parent=self.route.history)
+        if history.history not in catalog.histories:
+            site.repository.put(history)
+
+
+class Installed(msgspec.Struct, frozen=True):
+    server_uuid: str
+    events: Events
+
+
+class Install(Job[Installed], frozen=True, kw_only=True):
+    """Replace this member's data with the copy. Neither its controller nor its watchdog may be at work."""
+
+    route: Route
+
+    def run(self, site: Site, progress: Progress) -> Installed:
+        with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
+            aside, directory = site.aside(_NAME), Path(site.member.directory)
+            events: Events = from_json(aside.read(aside.directory / _EVENTS), Events)
+            with _donor(site, aside, self.route) as (copy, donor), site.connect() as conn:
+                accounts.drop_earlier_passwords(copy, [ADMIN_USER])
+                accounts.keep_accounts(copy, {}, timeout=copy.timeout)  # the controller makes those of today's members
+                copies.drop_account(copy)
+                before, process = clone.last_clone(conn), conn.server_pid()
+                clone_mark.save(directory, clone_mark.Mark(donor=""))
+                _clone(site, conn, donor, progress)
+            progress("starting mysqld on the restored data", None)
+            with _restarted(site, process) as conn:
+                last, mark = clone.clone_progress(conn), clone_mark.load(directory)
+                # After an interrupted first start, MySQL reports success although the data may be damaged.
+                if not (last and last.state == "Completed" and last.began != before and mark and mark.starts == 1):
+                    causes = [last.error] if last and last.error else []
+                    raise RaftctlError("the CLONE of the restored copy did not finish", causes=causes, hint=_AGAIN)
+                _require_planned(conn, self.route)
+                clone_mark.remove(directory)
+                return Installed(variables.read(conn, "server_uuid"), events)
+
+
+def _clone(site: Site, conn: Connection, donor: Source, progress: Progress) -> None:
+    clearance = clear(variables.gtid_executed(conn), accepted=True)  # the plan has named the loss
+    thread = ThreadPoolExecutor(1)
+    cloning = thread.submit(clone.clone_from, conn, donor, clearance, timeout=copies.LONG_SECONDS)
+    thread.shutdown(wait=False)  # an interrupted job does not wait for the CLONE
+    progress("installing the copy", 0.0)
+    stalled, last = Deadline(SERVER_STALL_SECONDS), None
+    while wait([cloning], 1.0).not_done:
+        with contextlib.suppress(MySQLError), site.connect() as other:
+            if (now := clone.clone_progress(other)) and now != last:
+                progress("installing the copy", min(now.bytes_done / max(now.bytes_estimated, 1), 1.0))
+                stalled.restart(SERVER_STALL_SECONDS)
+                last = now
+            clone.discard_prepared_xa(other)
+        if stalled.has_passed:
+            raise RaftctlError("the CLONE of the restored copy makes no progress", hint=_AGAIN)
+    if cloning.result() is clone.AfterClone.MUST_BE_STARTED:
+        raise RaftctlError("mysqld runs outside its service, and has ended", hint="run the same command again")
+
+
+def _restarted(site: Site, process: int | None) -> Connection:
+    for _ in Deadline(SERVER_STALL_SECONDS).tries():
+        with contextlib.suppress(MySQLError):
+            if (conn := site.connect()).server_pid() != process:
+                return conn
+            conn.close()
+        if (mark := clone_mark.load(Path(site.member.directory))) and mark.starts > 1:
+            break
+    raise RaftctlError("mysqld does not start on the restored data", hint=_AGAIN)
+
+
+class Discard(Job[None], frozen=True, kw_only=True):
+    """Delete the copy. `unless_built`: keep a proven one, for the next attempt."""
+
+    unless_built: bool = False
+
+    def run(self, site: Site, progress: Progress) -> None:
+        progress("waiting: the copy is deleted", None)
+        with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
+            aside = site.aside(_NAME)
+            if not self.unless_built or restore.is_unfinished(aside):
+                aside.remove()

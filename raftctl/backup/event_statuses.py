@@ -1,0 +1,97 @@
+"""Find out which scheduled events were enabled at the point of a restore.
+
+The data do not tell: a replica disables every event. So a base backup has the primary's list, and the archive has the
+statements that came later."""
+
+from __future__ import annotations
+
+import contextlib
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from raftctl.backup.aside import Aside
+from raftctl.backup.catalog import Route
+from raftctl.backup.site import Site
+from raftctl.cluster.codec import from_json
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.scheduled_events import EventChange, EventList, EventStatus
+from raftctl.mysql import scheduled_events as sql
+from raftctl.mysql.binlog.events import EventType
+from raftctl.mysql.binlog.reader import has
+from raftctl.mysql.binlog.segments import HEADER, has_checksums, transactions
+from raftctl.mysql.connection.client import Connection
+from raftctl.planner.local.scheduled_events import statuses
+
+FILE: Final = "scheduled-events.json"  # in the controller's directory, and in a base backup
+_QUERY: Final = struct.Struct("<8xB2xH")  # the lengths of the schema and of the status variables
+_START_BYTES: Final = 16384  # an event's status stands before its body
+
+
+class Events(msgspec.Struct, frozen=True):
+    """`known`: the list by which the new primary's controller sets each status. `undecided`: these stay disabled."""
+
+    known: EventList
+    undecided: tuple[str, ...]
+
+
+def keep_list(site: Site, aside: Aside) -> None:
+    """Put the controller's list into the copy for a base backup. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError):
+        content = Path(site.scratch.parent, FILE).read_bytes()
+        with aside.new_file(aside.data / FILE) as file:
+            file.write(content)
+
+
+def events_at(site: Site, route: Route, time: float, aside: Aside, conn: Connection) -> Events:
+    """`conn` is a session on the restored copy, which has the state of `time`. Raises RaftctlError and OSError."""
+    try:
+        known: EventList = from_json(aside.read(aside.data / FILE), EventList)
+    except msgspec.DecodeError:
+        known = EventList()
+    events = {event.name: event for event in sql.read_events(conn)}
+    later = _newest_first(site, route.history, route.gtids - known.gtids)
+    found = {name: event.status for name, event in events.items() if event.status is not EventStatus.REPLICA_SIDE}
+    found |= statuses(events, known, later, ignore_case=sql.schemas_ignore_case(conn))
+    undecided = events.keys() - found.keys()
+    for name, event in events.items():
+        # MySQL does not log that a one-time event has run, and it must not run twice.
+        if found.get(name) is EventStatus.ENABLED and event.due is not None and event.due <= time:
+            found[name] = EventStatus.DISABLED
+            undecided.add(name)
+    listed = tuple(sorted(found.items()))
+    known = EventList(gtids=route.gtids, events=listed, scheduler=known.scheduler, server_uuid="the backup")
+    return Events(known, tuple(sorted(map(".".join, undecided))))
+
+
+def _newest_first(site: Site, history: str, gtids: GTIDSet) -> Iterator[EventChange]:
+    pieces = []
+    for piece in site.repository.catalog().pieces(history):
+        if piece.segment.statements and (wanted := piece.gtids & gtids):
+            pieces.append((piece.segment, wanted))
+            gtids -= wanted
+    for segment, wanted in reversed(pieces):
+        changes = []
+        for file in site.repository.fetch([segment]):
+            for one in transactions(file):
+                file.seek(one.offset)
+                size = one.end - one.offset - 4 * has_checksums(one.description)
+                if has(wanted, one.gtid) and (change := _change(file.read(min(size, _START_BYTES)))):
+                    changes.append(change)
+        yield from reversed(changes)
+
+
+def _change(transaction: bytes) -> EventChange | None:
+    event = transaction[HEADER.unpack_from(transaction)[3] :]
+    if event[4] != EventType.QUERY:
+        return None
+    length, variables = _QUERY.unpack_from(event, HEADER.size)
+    rest = event[HEADER.size + _QUERY.size + variables :]
+    if rest.startswith(b"BEGIN", length + 1):
+        return None
+    return sql.parse_change(
+        (b"use `%b`; %b" % (rest[:length].replace(b"`", b"``"), rest[length + 1 :])).decode(errors="replace")
+    )

@@ -1,0 +1,61 @@
+"""The SQL that a restore of the whole cluster runs on its members. All raises MySQLError."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from raftctl.errors import MySQLError
+from raftctl.mysql import fencing
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.replication.replica import Source
+
+_DIRECTORY_EXISTS: Final = 1007  # ER_DB_CREATE_EXISTS
+# CLONE compares the first three. With another value of the last, mysqld does not start on the data.
+_AS_THE_RECIPIENT: Final = (
+    *("character_set_server", "collation_server", "character_set_filesystem"),
+    "lower_case_table_names",
+)
+
+
+def close_to_clients(conn: Connection, *, timeout: float) -> None:
+    """Fence the server (rule R8). After an error, the caller must kill it."""
+    fencing.set_super_read_only(conn, timeout=timeout)  # running commits need the replicas, which go with the clients
+    fencing.set_offline(conn, timeout=timeout)
+    fencing.end_client_sessions(conn, timeout=timeout)
+    if not fencing.set_super_read_only(conn, timeout=timeout):
+        raise MySQLError(f"{conn.endpoint}: running commits did not finish in time")
+    fencing.require_no_waiting_commit(conn, timeout=timeout)
+
+
+def donor_options(conn: Connection) -> list[str]:
+    """Return the options that another mysqld needs to be this server's donor."""
+    return [f"--{name}={variables.read(conn, name)}" for name in _AS_THE_RECIPIENT]
+
+
+def rehearse_clone(conn: Connection, donor: Source, existing: Path) -> None:
+    """Prove that this server can CLONE from `donor`, and copy nothing.
+
+    MySQL logs in and compares the two servers before it notices that the directory `existing` is in the way."""
+    conn.execute("SET GLOBAL clone_valid_donor_list = %s, GLOBAL clone_ssl_ca = NULL", (f"{donor.host}:{donor.port}",))
+    try:
+        erase(
+            conn,
+            clear(NOTHING),
+            "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s DATA DIRECTORY = %s REQUIRE SSL",
+            (donor.user, donor.host, donor.port, donor.password, str(existing)),
+        )
+    except MySQLError as error:
+        if error.code != _DIRECTORY_EXISTS:
+            raise
+
+
+def forget_channels(conn: Connection, *, timeout: float) -> None:
+    """Delete all replication channels, a group's too. None may run. The plan of the restore has named that.
+
+    CLONE leaves their relay logs on disk, and a channel of the same name could apply them to the restored data."""
+    clearance = clear(variables.gtid_executed(conn), accepted=True)
+    for name in variables.column(conn, "SELECT CHANNEL_NAME FROM performance_schema.replication_connection_status"):
+        erase(conn, clearance, "RESET REPLICA ALL FOR CHANNEL %s", (name,), timeout=timeout)

@@ -1,0 +1,410 @@
+"""`raftctl restore` without `--into`: bring the whole cluster to a point of its backups.
+
+    build and prove the copy                    the cluster serves
+    hold the controllers, fence, archive        a failure lets the cluster go on
+    --- the point of no return: the marks on the hosts get the plan ---
+    begin a history, install the copy on the primary, give up the data of the others
+    continue the Raft log as `force-members` does (rule R10), and release the controllers
+
+The primary gets a new server UUID, and a MySQL group a new name, so no GTID is used again. Its controller is released
+last: as long as that one waits, nobody has written, and every step may be repeated."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets as random
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from raftctl import __version__
+from raftctl.backup import cluster_jobs as jobs
+from raftctl.backup.aside import Progress
+from raftctl.backup.catalog import timestamp
+from raftctl.backup.jobs import Job, PlanRestore
+from raftctl.backup.restore import Plan, Target
+from raftctl.bootstrap.backups import settings_for
+from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use
+from raftctl.bootstrap.formation import read_status
+from raftctl.bootstrap.on_host import run_on_host
+from raftctl.client.dial import api_of
+from raftctl.client.known_servers import with_known_ports
+from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
+from raftctl.client.waiting import FIRST_CALL_SECONDS, on_all
+from raftctl.cluster.backups import Order
+from raftctl.cluster.codec import from_json, to_json
+from raftctl.cluster.commands import ForceMembers
+from raftctl.cluster.facts import MemberFacts, MySQLState
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.controller.watchers import scheduled_events
+from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
+from raftctl.formats import to_stored
+from raftctl.hosts.reach import services_of
+from raftctl.hosts.services import Unit
+from raftctl.inventory.model import ClusterInventory
+from raftctl.member_files.config import load_secrets
+from raftctl.member_files.forced_log import LogEnd
+from raftctl.member_files.restore_mark import HOLD, RELEASED, Mark
+from raftctl.mysql.profile import profile_for
+from raftctl.operations import restore_plan as rules
+from raftctl.operations.backup_jobs import run_on_member
+from raftctl.operations.force_members import choose_log_donor
+from raftctl.operations.restore_hosts import HOST_SECONDS, RestoredHost
+from raftctl.planner.backup_duties import lineage_of
+from raftctl.runner.steps import Step
+from raftctl.status.model import ClusterStatus, IssueCode
+from raftctl.waiting import Deadline
+
+R = TypeVar("R")
+
+TIMEOUT_SECONDS: Final = 360.0  # without progress. A rebuild that had to wait for its donor pauses for up to 300 s
+SETTLE_SECONDS: Final = 30.0  # for a failover or a restart that is under way
+_PASSING: Final = (
+    *(IssueCode.MEMBER_UNREACHABLE, IssueCode.CHANGE_UNDER_WAY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.ACKS_SHORT),
+    *(IssueCode.NOT_IN_SYNC_SET, IssueCode.NOT_ACKNOWLEDGING, IssueCode.DURABILITY_LOWERED),
+)
+
+
+class ClusterRestore:
+    """Looks at the cluster and the repository, and changes nothing before its `steps` run. Raises RaftctlError.
+
+    `warnings`: what will be given up. `notes`: what the operator must know afterwards."""
+
+    def __init__(
+        self, cluster: ClusterInventory, target: Target, *, by: str, progress: Progress, timeout: float | None = None
+    ) -> None:
+        self._cluster, self._target, self._by = with_known_ports(cluster), target, by
+        self.progress, self._timeout = progress, timeout or TIMEOUT_SECONDS
+        self._secrets = load_secrets(cluster.credentials / "secrets.json")
+        self._command = rules.command_for(target)
+        self._is_latest = target.time is None and not target.before and not target.history
+        self._is_foreign = self._is_open = False
+        self.warnings: list[str] = []
+        progress("asking every host", None)
+        earlier = self._survey()
+        marks = (*self._released.values(), *self._holds.values())
+        opened = [one for one in marks if one.plan and (one.branch, one.command) == (self._state.branch, self._command)]
+        if earlier:
+            self._resume(earlier)
+        elif opened:
+            note = "this has only finished an earlier restore to that point. To restore anew, run the command again"
+            self._mark = replace(opened[0], primary=self._state.last_primary, notes=(*opened[0].notes, note))
+            self.plan: Plan = from_json(self._mark.plan.encode(), Plan)
+            self._is_open = True
+        else:
+            try:
+                self._begin()
+            except RaftctlError as error:
+                if files := [f"{name}:{self._hosts[name].directory}/{HOLD.name}" for name in sorted(self._holds)]:
+                    error.add_note(f"an earlier restore holds controllers. To cancel it, delete {', '.join(files)}")
+                raise
+
+    @property
+    def primary(self) -> str:
+        return self._mark.primary
+
+    @property
+    def notes(self) -> list[str]:
+        return [*self._mark.notes, *(f"{name} gets the restored data when it is back" for name in self._away)]
+
+    @property
+    def _away(self) -> list[str]:
+        return [host.name for host in self._cluster.hosts if host.has_mysql and host.name not in self._seen]
+
+    def steps(self) -> list[Step]:
+        wait = Step(self._wait, "waiting for the members", plan=["wait until all members have the restored data"])
+        if self._is_open:
+            return [Step(self._release), wait]
+        route, is_stopped = self.plan.route, bool(self._mark.plan)
+        build = (
+            f"build the data of {timestamp(self.plan.time)} on {self.primary}, from the base backup "
+            f"{route.base.copy[:8]} and {(route.gtids - route.base.gtids).count()} transactions, and prove them"
+        )
+        stop = "stop all writes and disconnect all clients" + ("" if self._is_foreign else "; archive the last writes")
+        install = f"replace the data of {self.primary} with that copy. From here on there is no way back"
+        reopen = f"let {self.primary} accept writes, and rebuild the other members from it"
+        before = [
+            Step(self._build, plan=[build], undo=self._discard_unfinished),
+            Step(self._stop_writes, "stopping all writes", plan=[stop], undo=self._go_on_as_before),
+            Step(self._archive, is_done=lambda: self._is_foreign),
+        ]
+        return [
+            *(() if is_stopped else before),
+            Step(self._hold if is_stopped else self._pass_return, is_final=True, undo=self._say_unfinished),
+            Step(self._install, f"replacing the data of {self.primary}", plan=[install], is_done=self._is_installed),
+            Step(self._give_up_others, "giving up the data of the other members"),
+            Step(self._continue_log, "continuing the Raft log", plan=[reopen]),
+            Step(self._release, "releasing the controllers"),
+            wait,
+        ]
+
+    # --- looking ---------------------------------------------------------------------------------------
+
+    def _survey(self) -> Mark | None:
+        """Return the mark of a restore that must be finished."""
+        for _ in Deadline(SETTLE_SECONDS).tries(1.0):
+            self._ask_hosts()
+            self._seen = self._observe()
+            self._written = rules.written(self._state, self._seen)
+            earlier = rules.past_return(self._state, self._hosts, self._holds)
+            is_settled = self._written.is_all and self._absent.keys().isdisjoint(self._state.sync_set)
+            are_up = all(name in self._absent for name in self._away)  # an earlier attempt may have restarted some
+            if are_up if self._holds else is_settled and (are_up or not self._released):
+                break
+        check_members(self._cluster, self._state.members)
+        rules.require_enough(self._state, self._absent, is_stopped=earlier is not None)
+        return earlier
+
+    def _ask_hosts(self) -> None:
+        self._hosts: dict[str, RestoredHost] = {}
+        self._absent: dict[str, str] = {}
+        self._holds: dict[str, Mark] = {}
+        self._released: dict[str, Mark] = {}
+
+        def ask(one: RestoredHost) -> None:
+            try:
+                services_of(one.host).is_active(Unit.CONTROLLER, timeout=HOST_SECONDS)
+                for name, marks in ((RELEASED, self._released), (HOLD.name, self._holds)):
+                    if mark := one.read_mark(name):
+                        marks[one.name] = mark
+                self._hosts[one.name] = one
+            except HostError as error:
+                self._absent[one.name] = of_member(one.name, error)
+
+        profile = profile_for(self._cluster.engine)
+        on_all(ask, [RestoredHost(host, self._secrets, profile) for host in self._cluster.hosts])
+        self._read_state()
+
+    def _read_state(self) -> None:
+        states = self._on_each(RestoredHost.logged_state).values()
+        self._state = max(states, key=lambda state: (state.incarnation, state.version), default=ClusterState())
+        if self._state.phase is Phase.UNINITIALIZED:
+            text, hint = "no host with a Raft log answers", "start the hosts, or run `raftctl bootstrap`"
+            raise RefusedError(text, reason="not-initialized", causes=self._absent.values(), hint=hint)
+
+    def _observe(self) -> dict[str, MySQLObservation]:
+        return {name: seen for name, seen in self._on_each(RestoredHost.observe).items() if seen}
+
+    def _on_each(self, work: Callable[[RestoredHost], R]) -> dict[str, R]:
+        results: dict[str, R] = {}
+        on_all(lambda one: results.update({one.name: work(one)}), list(self._hosts.values()))
+        return results
+
+    def _run(self, job: Job[R], member: str = "") -> R:
+        host = self._cluster.host(member or self.primary)
+        if (settings := settings_for(self._cluster, host)) is None:
+            raise UsageError(f"{self._cluster.name} has no backups", hint="set backup.repository in the inventory")
+        return run_on_member(host, settings, job, self.progress)
+
+    def _order(self, gtids: GTIDSet) -> Order:
+        lineage = lineage_of(self._state, self._secrets.cluster_id)
+        return Order(lineage=lineage, epoch=self._state.epoch, executed=gtids, kept=gtids)
+
+    def _controllers(self) -> list[MemberFacts]:
+        """Return the answers of those that are at work."""
+        members = {name: one.host.member for name, one in self._hosts.items()}
+        answers = api_of(self._cluster).fetch_all(members, "/v1/member", FIRST_CALL_SECONDS, MemberFacts)
+        return [answer for answer in answers.values() if not isinstance(answer, str)]
+
+    def _begin(self) -> None:
+        state, controllers = self._state, self._controllers()
+        check_passwords_in_use(self._cluster, controllers, self._secrets)
+        if len({one.secrets for one in controllers} - {""}) > 1 or any(
+            one.version != __version__ for one in controllers
+        ):
+            text, hint = "the hosts differ in raftctl's version or passwords", "run `raftctl bootstrap`"
+            raise RefusedError(text, reason="hosts-differ", hint=hint)
+        self.plan = self._run(PlanRestore(target=self._target), rules.choose_primary(state, self._seen))
+        base = self.plan.route.base
+        primary = rules.choose_primary(state, self._seen, base.member if base.needs_keys else "")
+        self._mark = Mark(
+            command=self._command, incarnation=state.incarnation, branch=random.token_hex(4), primary=primary
+        )
+        self._run(jobs.CheckFit(route=self.plan.route))
+        self._is_foreign = self._run(jobs.IsForeign(order=self._order(self._written.gtids)))
+        self.warnings += rules.losses(
+            state, self.plan, self._written, is_foreign=self._is_foreign, is_latest=self._is_latest
+        )
+        self.warnings += [f"{name} does not answer, and keeps the old data until it is back" for name in self._away]
+
+    def _resume(self, mark: Mark) -> None:
+        if mark.command != self._command:
+            text = "a restore to another point has begun to replace the data"
+            raise RefusedError(text, reason="restore-unfinished", hint=f"finish it first: `{mark.command}`")
+        self._mark = replace(mark, primary=rules.choose_primary(self._state, self._seen, mark.primary))
+        self.plan = from_json(mark.plan.encode(), Plan)
+        self.warnings.append("this finishes an interrupted restore, which has given up the old data already")
+
+    # --- while there is a way back ---------------------------------------------------------------------
+
+    def _build(self) -> None:
+        self._run(jobs.Build(plan=self.plan))
+        if self._written.is_all and not self._is_foreign:
+            # Neither a backlog nor a repository that refuses writes is to show only when the cluster has stopped.
+            self._archive_on([self.primary, *sorted(self._seen.keys() - {self.primary})], jobs.Archive())
+            self._move_on()
+
+    def _discard_unfinished(self, _: BaseException) -> None:
+        self._run(jobs.Discard(unless_built=True))
+
+    def _move_on(self) -> None:
+        """`--latest` includes what was written while the copy was built."""
+        if self._is_latest:
+            before = self.plan.route
+            self.plan = self._run(PlanRestore(target=replace(self._target, base=before.base.copy)))
+            if (self.plan.route.history, self.plan.route.gtids) != (before.history, before.gtids):
+                self._run(jobs.Build(plan=self.plan, is_rehearsed=True))
+
+    def _store(self, mark: Mark) -> None:
+        self._mark = mark
+        self._on_each(lambda one: one.write(HOLD.name, to_stored(mark)))
+
+    def _hold(self) -> None:
+        self._store(self._mark)
+        self._on_each(RestoredHost.end_controller)
+
+    def _stop_writes(self) -> None:
+        self._hold()
+        on_all(RestoredHost.fence, [one for one in self._hosts.values() if one.host.has_mysql])
+        self._read_state()  # the copy may have taken hours
+        check_members(self._cluster, self._state.members)
+        rules.require_enough(self._state, self._absent, is_stopped=False)
+        if self._state.incarnation != self._mark.incarnation or self._controllers():
+            text = "a controller is still at work, or `force-members` has run meanwhile"
+            raise RefusedError(text, reason="plan-changed", hint="see `raftctl doctor`, and run the same command again")
+
+    def _go_on_as_before(self, error: BaseException) -> None:
+        self._on_each(lambda one: one.remove(HOLD.name))
+        error.add_note("no data were changed, and the controllers let the cluster go on")
+
+    def _archive(self) -> None:
+        """Archive every acknowledged write, unless the plan has said that this is impossible."""
+        for _ in Deadline(self._timeout).tries(0.5):  # fencing may have killed a mysqld
+            seen = self._observe()
+            now = rules.written(self._state, seen)
+            holders = [name for name in sorted(seen) if now.gtids <= seen[name].gtid_executed]
+            if not self._written.is_all or (now.is_all and holders and self.primary in seen):
+                break
+        else:
+            text = "no member that answers is known to have applied every acknowledged write"
+            raise RefusedError(text, reason="not-archived", hint="see `raftctl status`")
+        holders.sort(key=lambda name: name != self._state.last_primary)
+        with contextlib.nullcontext() if self._written.is_all else contextlib.suppress(RefusedError):
+            self._archive_on(holders, jobs.Archive(order=self._order(now.gtids), is_salvage=not now.is_all))
+        self._move_on()
+        secured = self.plan.route.gtids if self._is_latest else now.gtids
+        if self._written.is_all and (left := (now.gtids | rules.written(self._state, self._observe()).gtids) - secured):
+            text = f"the restore would lose transactions that its plan does not name: {left}"
+            raise RefusedError(text, reason="not-archived", hint="run the same command again")
+
+    def _archive_on(self, members: list[str], job: jobs.Archive) -> None:
+        """One of them is enough: another one may have the binary logs that the first has lost."""
+        causes = []
+        for name in members:
+            try:
+                return self._run(job, name)
+            except RaftctlError as error:
+                causes.append(error)
+        hint = "see `raftctl status`; when the archive works, run the same command again"
+        raise RefusedError("cannot archive the last writes", reason="not-archived", causes=causes[:1], hint=hint)
+
+    # --- from the point of no return on ----------------------------------------------------------------
+
+    def _pass_return(self) -> None:
+        self._store(replace(self._mark, plan=to_json(self.plan).decode()))
+
+    def _say_unfinished(self, error: BaseException) -> None:
+        what = "the data are restored, and the controllers go on" if self._is_open else "the cluster accepts no writes"
+        error.add_note(f"{what}. To finish the restore, run `{self._command}`")
+
+    def _is_installed(self) -> bool:
+        seen = self._hosts[self.primary].observe() if self._mark.installed else None
+        proof = self._mark.installed, self.plan.route.gtids
+        return seen is not None and (seen.server_uuid, seen.gtid_executed) == proof
+
+    def _install(self) -> None:
+        primary, route = self._hosts[self.primary], self.plan.route
+        self._run(
+            jobs.BeginHistory(lineage=replace(self._order(GTIDSet()).lineage, branch=self._mark.branch), route=route)
+        )
+        self._run(jobs.Build(plan=self.plan, is_rehearsed=True))  # only if the copy is gone, or its host
+        services_of(primary.host).stop(Unit.WATCHDOG, timeout=HOST_SECONDS)  # CLONE turns super_read_only off
+        primary.give_up_data()
+        primary.forget_transactions()
+        installed = self._run(jobs.Install(route=route))
+        if installed.server_uuid == self._seen[self.primary].server_uuid:
+            raise HostError(f"{self.primary} has kept its server UUID", hint=f"see `raftctl logs {self.primary}`")
+        primary.write(scheduled_events.FILE.name, to_json(installed.events.known))
+        notes = []
+        if names := ", ".join(installed.events.undecided):
+            notes.append(f"these events may have been disabled, or have run: {names}. Enable those that must run")
+        try:
+            log_in(admin_endpoint(primary.host, self._cluster.admin, admin_secret(self._cluster.admin))).close()
+        except RaftctlError:
+            notes.append(
+                f"{self._cluster.admin.user} cannot log in with the inventory's password: use that of the backup"
+            )
+        self._store(replace(self._mark, installed=installed.server_uuid, notes=tuple(notes)))
+
+    def _give_up_others(self) -> None:
+        others = [one for name, one in self._hosts.items() if one.host.has_mysql and name != self.primary]
+        on_all(RestoredHost.give_up_data, others)
+        on_all(RestoredHost.forget_transactions, [one for one in others if one.name in self._seen])
+        self._run(jobs.Discard())
+
+    def _continue_log(self) -> None:
+        ends: dict[str, LogEnd] = self._on_each(lambda one: from_json(run_on_host(one.host, "log-end"), LogEnd))
+        later = max(end.incarnation for end in ends.values()) + 1
+        donor, incarnation = choose_log_donor(ends, target=self.primary, incarnation=later)
+        command = ForceMembers(
+            at_ms=int(time.time() * 1000),
+            by=self._by,
+            incarnation=incarnation,
+            survivors=tuple(sorted(self._hosts)),
+            learners=tuple(sorted(self._state.members.keys() - {donor})),
+            target=self.primary,
+            certificate=self.plan.route.gtids,
+            why=f"`raftctl restore` has brought the cluster to {timestamp(self.plan.time)}",
+            branch=self._mark.branch,
+        )
+        run_on_host(self._hosts[donor].host, "become-sole-voter", data=to_json(command))  # first: one log must remain
+        join = "join-with-empty-log", str(incarnation), command.branch
+        self._on_each(lambda one: one.name == donor or run_on_host(one.host, *join))
+
+    def _release(self) -> None:
+        if not (self._is_open or self._is_installed()):
+            raise RefusedError(f"{self.primary} no longer shows the restored data", reason="not-proven")
+        for name in sorted(self._hosts, key=lambda name: name == self.primary):
+            self._hosts[name].release()
+        self._is_open = True
+
+    def _wait(self) -> None:
+        api, told = api_of(self._cluster), set[str]()
+        for deadline in Deadline(self._timeout).tries(0.5):
+            status = read_status(api, self._cluster.members())
+            if not (late := self._late(status)):
+                self._on_each(lambda one: one.remove(RELEASED))
+                return
+            copying = {f"{one.member}: {one.text}" for one in status.issues if one.code is IssueCode.REBUILDING}
+            if not copying <= told:
+                told |= copying
+                deadline.restart(self._timeout)
+            self.progress(f"waiting: {'; '.join(sorted(copying) or late)}", None)
+        raise RaftctlError("not all members work yet", causes=late, hint="see `raftctl status`")
+
+    def _late(self, status: ClusterStatus) -> list[str]:
+        """Return what the restore has yet to achieve. Other problems are not its business."""
+        expected = self._hosts.keys() - self._away
+        working = (MySQLState.PRIMARY, MySQLState.REPLICA)
+        late = [
+            f"{row.name}: {row.note or row.controller_error or 'it is starting'}"
+            for row in status.members
+            if row.name in expected and (row.vote != "voter" or (row.mysql and row.mysql.state not in working))
+        ]
+        if not self._away:
+            expected.add("")
+        return late or [one.text for one in status.issues if one.code in _PASSING and (one.member or "") in expected]

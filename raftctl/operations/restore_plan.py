@@ -1,0 +1,114 @@
+"""The decisions of a restore of the whole cluster. No I/O."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
+
+from raftctl.backup.catalog import timestamp
+from raftctl.backup.restore import Plan, Target
+from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import ClusterState
+from raftctl.errors import RefusedError
+from raftctl.member_files.restore_mark import Mark
+
+Seen = Mapping[str, MySQLObservation]  # only the mysqlds that answer
+
+
+def command_for(target: Target) -> str:
+    words = ["--latest"] if target.time is None else ["--to-time", timestamp(target.time)]
+    words = ["--before-gtid", str(target.before)] if target.before else words
+    words += ["--history", target.history] * bool(target.history) + ["--backup", target.base] * bool(target.base)
+    return shlex.join(["raftctl", "restore", *words])
+
+
+def past_return(state: ClusterState, present: Collection[str], holds: Mapping[str, Mark]) -> Mark | None:
+    """Return the restore that has passed its point of no return, if nobody can have written since.
+
+    It goes on without archiving. So the mark of a host that was away, or that a person has overlooked, must not count.
+    `state`: that of the newest Raft log. `holds`: the marks that keep controllers waiting."""
+
+    def is_current(mark: Mark) -> bool:
+        waiting = {name for name, other in holds.items() if other.branch == mark.branch}
+        if state.branch == mark.branch:
+            return state.last_primary in waiting and state.sync_set == (state.last_primary,)
+        return state.incarnation == mark.incarnation and set(state.sync_set) & set(present) <= waiting
+
+    marks = [mark for mark in holds.values() if mark.plan and is_current(mark)]
+    return max(marks, key=lambda mark: bool(mark.installed), default=None)
+
+
+def require_enough(state: ClusterState, absent: Mapping[str, str], *, is_stopped: bool) -> None:
+    """Raise RefusedError if the `absent` hosts could accept writes, or know of later decisions.
+
+    `is_stopped`: an earlier attempt has stopped all that could."""
+    needed = absent if 2 * len(absent) >= len(state.members) else () if is_stopped else state.sync_set
+    if missing := sorted(absent.keys() & needed):
+        raise RefusedError(
+            f"a restore needs {', '.join(missing)}: the old data could stay in use there",
+            reason="host-needed",
+            causes=[absent[name] for name in missing],
+            hint="start these hosts. If they are lost for good, see `raftctl force-members --help`, and remove them",
+        )
+
+
+def choose_primary(state: ClusterState, seen: Seen, preferred: str = "") -> str:
+    """Raises RefusedError."""
+
+    def rank(name: str) -> tuple[bool, bool, bool, int]:
+        return name == preferred, name == state.last_primary, name in state.sync_set, state.members[name].priority
+
+    if able := [name for name in state.data_members if name in seen]:
+        return max(able, key=rank)
+    hint = "start one. If its data are damaged, initialize its data directory again, and run `raftctl bootstrap`"
+    raise RefusedError("the mysqld of no data member answers", reason="no-mysqld", hint=hint)
+
+
+class Written(NamedTuple):
+    """The cluster's transactions. `is_all`: every acknowledged write is among them."""
+
+    gtids: GTIDSet
+    is_all: bool
+
+
+def written(state: ClusterState, seen: Seen) -> Written:
+    """Any member of a MySQL group may have been the primary, without an entry in the log."""
+    writers = state.sync_set if state.engine.traits.elects_primary else (state.last_primary,)
+    gtids = GTIDSet.union_of(seen[name].holds for name in writers if name in seen)
+    if seen.keys() >= set(writers) and state.required_gtids <= gtids:
+        return Written(gtids, is_all=True)
+
+    def without_errant(name: str) -> GTIDSet:
+        executed = seen[name].gtid_executed
+        own = executed.restrict(seen[name].server_uuid) - state.required_gtids
+        return executed if name == state.last_primary else executed - own
+
+    left = (without_errant(name) for name in state.sync_set if name in seen)
+    return Written(max(left, key=GTIDSet.count, default=GTIDSet()), is_all=False)
+
+
+def losses(state: ClusterState, plan: Plan, now: Written, *, is_foreign: bool, is_latest: bool) -> Iterator[str]:
+    """Say what the restore gives up."""
+    yield from plan.warnings
+    if is_foreign:
+        yield (
+            f"all that {state.cluster} has now ({now.gtids.count()} transactions) is lost for good: it cannot be "
+            "archived, because the repository belongs to an earlier cluster"
+        )
+    elif not now.is_all:
+        yield "the primary's data cannot be read, so acknowledged writes that are not archived may be lost for good"
+    if not is_latest:
+        later = plan.left_out if is_foreign else plan.left_out | (now.gtids - plan.route.gtids)
+        yield (
+            f"all writes after {timestamp(plan.time)} are given up, also changes of accounts: {later.count()} "
+            "transactions so far. The repository keeps them for the time of backup.keep"
+        )
+    yield (
+        "lost for good: errant transactions, rows written with sql_log_bin = 0 since the base backup, rows of tables "
+        "that do not use InnoDB, and replication channels or delays that were set by hand"
+    )
+    if wanted_acks(state, state.data_members):
+        yield "until the replicas are rebuilt, new writes are only on the primary: let applications wait for the end"
