@@ -18,7 +18,7 @@ from raftctl.backup.catalog import Route
 from raftctl.backup.site import Site
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventChange, EventList, EventStatus
+from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.mysql import scheduled_events as sql
 from raftctl.mysql.binlog.events import EventType
 from raftctl.mysql.binlog.reader import has
@@ -54,6 +54,7 @@ def events_at(site: Site, route: Route, time: float, aside: Aside, conn: Connect
         known = EventList()
     events = {event.name: event for event in sql.read_events(conn)}
     later = _newest_first(site, route.history, route.gtids - known.gtids)
+    found: dict[EventName, EventStatus]
     found = {name: event.status for name, event in events.items() if event.status is not EventStatus.REPLICA_SIDE}
     found |= statuses(events, known, later, ignore_case=sql.schemas_ignore_case(conn))
     undecided = events.keys() - found.keys()

@@ -9,6 +9,7 @@ import msgspec
 
 from raftctl.bootstrap.on_host import kill_mysqld, run_on_host
 from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
+from raftctl.bootstrap.set_up import units_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.observation import MySQLObservation
@@ -17,7 +18,7 @@ from raftctl.controller import kept_files
 from raftctl.controller.mysqld import group_actions
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers import errant, high_water, unsynced
-from raftctl.errors import MySQLError
+from raftctl.errors import HostError, MySQLError
 from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -73,7 +74,8 @@ class RestoredHost:
 
     def release(self) -> None:
         """Let the controller go on."""
-        for unit in (Unit.WATCHDOG, Unit.CONTROLLER) if self.host.has_mysql else (Unit.CONTROLLER,):
+        for unit in units_of(self.host):
+            services_of(self.host).unmask(unit, timeout=HOST_SECONDS)  # after an interrupted `force-members`
             services_of(self.host).start(unit, timeout=HOST_SECONDS)
         self._change_files('test ! -e "$1" || mv -f "$1" "$2"', HOLD.name, RELEASED)
 
@@ -117,7 +119,8 @@ class RestoredHost:
         self.write(pre_start_protocol.NEW_UUID, b"")
         self.remove(*(file.name for file in _ABOUT_OLD_DATA))
         kill_mysqld(self.host, timeout=HOST_SECONDS)
-        services_of(self.host).start(Unit.MYSQLD, timeout=HOST_SECONDS)
+        with contextlib.suppress(HostError):  # somebody may have masked it
+            services_of(self.host).start(Unit.MYSQLD, timeout=HOST_SECONDS)
 
     def forget_transactions(self) -> None:
         """After `give_up_data`: delete relay logs and GTIDs, which the controller would save or repair as errant."""

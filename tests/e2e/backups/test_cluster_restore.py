@@ -40,7 +40,7 @@ def backed_up(request, distribution, tmp_path_factory):
 
 
 def settings(engine, directory):
-    name = ["group.name=11111111-2222-3333-4444-555555555555"] * (engine == "group")
+    name = ["group.group_name=11111111-2222-3333-4444-555555555555"] * (engine == "group")
     return (f"engine={engine}", *name, *CALM, *sandbox_settings(directory))
 
 
@@ -199,9 +199,12 @@ def test_a_cluster_without_a_primary_gets_all_that_a_replica_has(backed_up):
     primary, kept = stage.healthy_primary(), rows(stage)
     write(stage, "INSERT INTO app.t VALUES (5)")
     stage.wait_equal(primary)
-    for member in (primary, next(name for name in with_mysql(stage) if name != primary)):
-        stage.sandbox.kill(member, Target.MYSQLD)
+    broken = next(name for name in with_mysql(stage) if name != primary), primary
+    for member in broken:
+        stage.sandbox.kill(member, Target.MYSQLD, restart=False)
     run(stage, "restore", "--latest", "--yes")
+    for member in broken:
+        stage.sandbox.start(member, Target.MYSQLD)
     assert_restored(stage, kept | {5})
 
 
