@@ -1,5 +1,5 @@
 ---
-# Runs between two hosts: the next host is upgraded only once the cluster is healthy again.
+# Runs between two hosts: the next host is upgraded only once the cluster is healthy again. Backups do not count.
 - name: Wait until the cluster is healthy
   delegate_to: localhost
   connection: local
@@ -8,7 +8,7 @@
   block:
     - name: Check the cluster's health
       ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['check'] }}"
+        argv: "{{ raftctl_command + raftctl_cluster + ['check', 'availability'] }}"
       register: first_check
       changed_when: false
       failed_when: first_check.stdout | default('') == ''
@@ -20,7 +20,7 @@
 
     - name: Wait until the cluster is healthy
       ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['check'] }}"
+        argv: "{{ raftctl_command + raftctl_cluster + ['check', 'availability'] }}"
       register: check
       until: check.rc == 0
       retries: "{{ health_retries | default(60) }}"

@@ -196,13 +196,13 @@ def wait_until_healthy(
     tolerated: Collection[tuple[IssueCode, str | None]] = ((IssueCode.PAUSED, None),),
     what: str = "the cluster is set up, but",
 ) -> ClusterStatus:
-    """Wait until the cluster has no issues but the `tolerated` ones, each given by code and member.
+    """Wait until the cluster has no issues but those of backups and the `tolerated` ones, each given by code and member.
 
     After `timeout` seconds, raises RaftctlError with `what` and the remaining problems."""
     problems: list[str] = []
     for _ in Deadline(timeout).tries():
         status = read_status(api, members)
-        issues = [issue for issue in status.issues if (issue.code, issue.member) not in tolerated]
+        issues = [issue for issue in status.availability_issues if (issue.code, issue.member) not in tolerated]
         # A single point of failure follows from other issues, and moves with the primary.
         issues = [issue for issue in issues if issue.code is not IssueCode.SINGLE_POINT_OF_FAILURE]
         if not issues:

@@ -109,7 +109,7 @@ def obstacles(status: ClusterStatus, pending: Collection[str]) -> list[Issue]:
     curable = {(code, name) for code in CURABLE for name in pending if name != status.primary}
     return [
         issue
-        for issue in status.issues
+        for issue in status.availability_issues
         if issue.member in members and issue.code not in TOLERATED and (issue.code, issue.member) not in curable
     ]
 

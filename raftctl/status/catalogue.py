@@ -21,6 +21,8 @@ class Topic(enum.StrEnum):
     REPLICATION = "replication"
     LAG = "lag"
     CONTROLLERS = "controllers"
+    BACKUP = "backup"
+    AVAILABILITY = "availability"  # all but `backup`
 
 
 class Urgency(enum.Enum):
@@ -60,7 +62,7 @@ class Entry:
     _: dataclasses.KW_ONLY
     meaning: str
     severity: Severity = Severity.WARNING  # `info` is planned work: only messages tell it from a warning
-    topics: tuple[Topic, ...] = ()  # besides `all`
+    topics: tuple[Topic, ...] = ()  # besides `all` and `availability`
     stops_writes: bool = False
     hinders_writes: bool = False  # if its member is writable
 
@@ -85,6 +87,14 @@ class Entry:
     @property
     def is_critical(self) -> bool:
         return self.severity is Severity.CRITICAL
+
+    @property
+    def concerns_availability(self) -> bool:
+        """If not, no operation waits for the issue's end, or is refused because of it."""
+        return Topic.BACKUP not in self.topics
+
+    def belongs_to(self, topic: Topic) -> bool:
+        return self.concerns_availability if topic is Topic.AVAILABILITY else topic in (Topic.ALL, *self.topics)
 
     @property
     def message_after_seconds(self) -> float | None:
@@ -553,6 +563,48 @@ class IssueCode(enum.StrEnum):
         "`server-cert.pem` and `server-key.pem` in the data directory, and restart mysqld. The replicas accept the "
         "new certificate by themselves",
         urgency=Urgency.URGENT,
+    )
+
+    # Backups
+    ARCHIVE_STALLED = Entry(
+        "archive-stalled",
+        meaning="the archive of the binary logs is behind by more than twice `backup.archive_interval` plus 30 s. "
+        "During the repository's maintenance it may wait 30 minutes longer",
+        topics=(Topic.BACKUP,),
+        advice="run `raftctl doctor`: it tests the repository from each member. The archive catches up by itself",
+        begun="the archive of the binary logs is stalled",
+    )
+    ARCHIVE_GAP = Entry(
+        "archive-gap",
+        meaning="transactions were purged before they were archived, or a segment has left the repository. No restore "
+        "reaches a later point until there is a new base backup",
+        topics=(Topic.BACKUP,),
+        advice="a new base backup follows by itself. `raftctl backup list` shows what can be restored",
+        urgency=Urgency.NEVER,
+    )
+    BACKUP_OVERDUE = Entry(
+        "backup-overdue",
+        meaning="a base backup is due, and has failed twice, or is an hour late and no member can make it, or is a day "
+        "late",
+        topics=(Topic.BACKUP,),
+        advice="run `raftctl backup create`: it makes one now, or says why it cannot",
+        begun="a base backup is overdue",
+    )
+    BACKUP_MAINTENANCE_FAILING = Entry(
+        "backup-maintenance-failing",
+        meaning="restic could not remove expired backups, or its check has found damage in the repository",
+        topics=(Topic.BACKUP,),
+        advice="remove the cause of the error. `raftctl backup verify` tests whether a restore still works",
+        begun="the maintenance of the backup repository fails",
+    )
+    FOREIGN_REPOSITORY = Entry(
+        "foreign-repository",
+        meaning="the repository has the backups of an earlier cluster of this name, so this cluster has made none for "
+        "10 minutes",
+        topics=(Topic.BACKUP,),
+        advice="to replace this cluster's data with those backups, run `raftctl restore --latest`. To keep its data, "
+        "choose another backup.repository",
+        begun="no backups: the repository is that of an earlier cluster",
     )
 
 

@@ -207,6 +207,28 @@ class VipRow(msgspec.Struct, frozen=True):
     holder: str | None
 
 
+class BackupRow(msgspec.Struct, frozen=True):
+    """The backups, as the archiver has last seen the repository. Points in time are in RFC 3339.
+
+    `last_backup`: when the newest verified base backup was finished.
+    `archive_lag_seconds`: the age of the oldest commit that is not archived, 0 if all are.
+    `restorable_from`, `restorable_to`: a restore reaches every point between them. None without a base backup, and
+    after a gap until the next one.
+    `archiver`: the member that archives now. `error`: why a member's last attempt to archive has failed.
+    `backing_up`, `maintaining`: the member that makes a base backup now, and the one that maintains the repository.
+    `foreign_repository`: it has the backups of an earlier cluster of this name, so nothing is written to it."""
+
+    last_backup: str | None = None
+    archive_lag_seconds: float | None = None
+    restorable_from: str | None = None
+    restorable_to: str | None = None
+    archiver: str | None = None
+    error: str | None = None
+    backing_up: str | None = None
+    maintaining: str | None = None
+    foreign_repository: bool = False
+
+
 class ClusterStatus(msgspec.Struct, frozen=True):
     """The status of the whole cluster.
 
@@ -236,6 +258,12 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     group_mode: str | None = None
     notices: tuple[Notice, ...] = ()
     vip: VipRow | None = None
+    backup: BackupRow | None = None  # None if no member that answers has backups turned on
+
+    @property
+    def availability_issues(self) -> tuple[Issue, ...]:
+        """The issues that an operation may wait for: all but those of backups."""
+        return tuple(issue for issue in self.issues if issue.code.entry.concerns_availability)
 
     @property
     def unasked(self) -> str:

@@ -15,6 +15,7 @@ from raftctl.status.catalogue import Topic
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
 
 TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
+_BROAD = (Topic.ALL, Topic.AVAILABILITY)
 
 
 class Level(enum.IntEnum):
@@ -99,9 +100,9 @@ def judge(
 ) -> CheckResult:
     """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
     problems = list(_issues(status, topic))
-    if topic in (Topic.ALL, Topic.QUORUM):
+    if topic in (*_BROAD, Topic.QUORUM):
         problems += _thin_quorum(status)
-    if topic in (Topic.ALL, Topic.LAG):
+    if topic in (*_BROAD, Topic.LAG):
         problems += _lagging(status, warning, critical, unknown_is_problem=topic is Topic.LAG)
     problems.sort(key=lambda problem: -problem[0])
     level = max((found for found, _ in problems), default=Level.OK)
@@ -118,7 +119,7 @@ def _issues(status: ClusterStatus, topic: Topic) -> Iterable[tuple[Level, str]]:
         if issue.code is IssueCode.REPLICA_LAGGING:  # -w and -c decide about lag
             continue
         lacks_quorum = issue.code in (IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN)
-        if lacks_quorum or topic in (Topic.ALL, *issue.code.entry.topics):
+        if lacks_quorum or issue.code.entry.belongs_to(topic):
             level = Level.CRITICAL if lacks_quorum or issue.code.critical else Level.WARNING
             yield level, f"{issue.member}: {issue.text}" if issue.member else issue.text
 
@@ -188,7 +189,7 @@ def _controllers(status: ClusterStatus) -> int:
 def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Range) -> Iterable[str]:
     """Yield the values as label=value[unit];warning;critical;min;max."""
     quorum = status.quorum
-    every = topic is Topic.ALL
+    every = topic in _BROAD
     if every or topic is Topic.QUORUM:
         yield f"voters={quorum.reachable};;{quorum.required}:;0;{quorum.voters}"
         yield f"failures_tolerated={status.failures_tolerated};;;0"
