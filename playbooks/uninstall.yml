@@ -150,6 +150,11 @@
       changed_when: stopped is changed
       when: is_primary and (stopped is changed or inventory_hostname == chosen)
 
+    - name: Let MySQL purge expired binary logs again
+      ansible.builtin.command:
+        argv: [/opt/raftctl/raftctl, controller, release-binlogs, --config, "{{ raftctl_directory }}/controller.yaml"]
+        removes: "{{ raftctl_directory }}/state/binlog-hold.json"
+
     - name: Delete the command, unless a package owns it
       ansible.builtin.command:
         argv: [find, /usr/bin/raftctl, -lname, /opt/raftctl/raftctl, -print, -delete]

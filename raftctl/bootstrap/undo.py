@@ -22,9 +22,9 @@ from raftctl.errors import RaftctlError, UsageError
 from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.reach import reach
-from raftctl.member_files.config import load, load_secrets
+from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.connection.client import Endpoint
+from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import existing_setup
@@ -159,6 +159,20 @@ def _of_source(state: existing_setup.RunState) -> dict[str, str]:
     return {name: value for name, value in state.variables.items() if name.startswith(_SOURCE)}
 
 
+def _log_in(config: ControllerConfig, socket: str) -> Connection:
+    password = load_secrets(config.secrets_file).password(ADMIN_USER)
+    return log_in(Endpoint(user=ADMIN_USER, password=password, unix_socket=socket, unit=config.services.mysqld_unit))
+
+
+def release_binlogs(config_path: Path) -> None:
+    """Give the expiry of binary logs back to MySQL on this host, whose controller has stopped. Raises RaftctlError."""
+    from raftctl.controller.watchers.binlog_expiry import release  # it imports much of the controller
+
+    if (config := load(config_path)).mysql is not None:
+        with _log_in(config, config.mysql.socket) as conn:
+            release(conn, Path(config.directory))
+
+
 def restore_settings(config_path: Path, *, is_primary: bool) -> None:
     """Restore the DBA's values on this host, whose controller has stopped. Raises RaftctlError.
 
@@ -173,10 +187,7 @@ def restore_settings(config_path: Path, *, is_primary: bool) -> None:
             earlier = from_stored(stored, EarlierValues, name=path)
         except msgspec.DecodeError as error:
             raise UsageError(f"{path} is damaged", causes=[error], hint="delete it to uninstall without it") from None
-    password = load_secrets(config.secrets_file).password(ADMIN_USER)
-    with log_in(
-        Endpoint(user=ADMIN_USER, password=password, unix_socket=config.mysql.socket, unit=config.services.mysqld_unit)
-    ) as conn:
+    with _log_in(config, config.mysql.socket) as conn:
         variables = existing_setup.read_state(conn).variables
         wanted = earlier.variables | (earlier.of_primary if is_primary else {})
         waits = is_primary and earlier.of_primary.get(_ENABLED) == "ON"

@@ -115,5 +115,8 @@ class Event(enum.StrEnum):
     WATCHDOG_RESTARTED = "watchdog-restarted", Severity.WARNING
     WATCHDOG_BACK = "watchdog-back", Severity.INFO
     ARCHIVE_GAP = "archive-gap", Severity.WARNING
+    BINLOGS_HELD = "binlogs-held", Severity.INFO
+    BINLOGS_RELEASED = "binlogs-released", Severity.INFO
+    BINLOGS_NOT_HELD = "binlogs-not-held", Severity.WARNING
     NOTIFIED = "notified", Severity.INFO
     NOTIFY_FAILED = "notify-failed", Severity.WARNING

@@ -58,6 +58,7 @@ OPTIONAL_PRIVILEGES = (
     "REFERENCES",  # see a table's engine, to judge an errant transaction; it gives no access to rows
     "XA_RECOVER_ADMIN",  # list the prepared XA transactions that block a CLONE
     "CREATE TEMPORARY TABLES",  # test whether InnoDB still takes writes
+    "BINLOG_ADMIN",  # purge expired binary logs while MySQL's own expiry waits for the archive
 )
 REPLICATION_PRIVILEGES = ("REPLICATION SLAVE", "BACKUP_ADMIN")
 # With Group Replication, the admin account and the replication accounts need these in addition.

@@ -6,6 +6,7 @@
     the relay log                      RESET REPLICA; a change of the source   replica.py, existing_setup.py
     the end of the binary log          truncating the file                     unacknowledged.py
     binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replica.py
+    expired, archived binary logs      PURGE BINARY LOGS                       expiry.py
     files that a CLONE has replaced    deleting them                           data_directory.py
 
 Each needs a Clearance, which only `clear` gives.

@@ -118,6 +118,14 @@ def restore_settings(
     restore(config, is_primary=primary)
 
 
+@app.command("release-binlogs", hidden=True)
+def release_binlogs(config: Config) -> None:
+    """Let MySQL purge expired binary logs again. The controller must be stopped."""
+    from raftctl.bootstrap.undo import release_binlogs as release
+
+    release(config)
+
+
 @app.command("leave-vip", hidden=True)
 def leave_vip(
     config: Config, take: Annotated[bool, typer.Option("--take", help="Add it if this host lacks it.")] = False

@@ -31,6 +31,7 @@ from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchers import high_water
 from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
+from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
@@ -83,6 +84,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     KeptDataWatch,
     ScheduledEventsWatch,
     BackupWatch,
+    BinlogExpiryWatch,
 )
 
 
