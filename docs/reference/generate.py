@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 import click
+import msgspec
 import typer
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -27,6 +28,7 @@ from raftctl.mysql.server_config import member_settings, render
 from raftctl.status.build import build_status
 from raftctl.status.catalogue import IssueCode
 from raftctl.status.history import Failover
+from raftctl.status.model import BackupRow
 
 HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parent.parent
@@ -215,7 +217,10 @@ def metrics_page() -> str:
         source=SemiSync(True, True, 1, 0, 2, False, False),
         expiries={"controller": 0},
         failovers=metrics.Failovers(last=Failover(0, "db1", 1.0)),
-        status=build_status(members={"db1": Member("db1", MemberRole.DATA, "", "")}, answers={}),
+        status=msgspec.structs.replace(
+            build_status(members={"db1": Member("db1", MemberRole.DATA, "", "")}, answers={}),
+            backup=BackupRow(last_backup="2030-01-02T00:00:00Z", restorable_from="2030-01-01T00:00:00Z"),
+        ),
     )
     rows = []
     for family in text_string_to_metric_families(metrics.render(sample).decode()):
@@ -257,8 +262,8 @@ the cluster's health. In JSON they are in `notices`.
 
 - A `critical` code makes the cluster's health `critical`, any other `degraded`. `info` counts as a warning, except in
   messages.
-- `raftctl check all` reports every code. `no-quorum` and `quorum-unknown` are CRITICAL in every topic. For lag, `-w`
-  and `-c` decide.
+- `raftctl check all` reports every code, and `availability` all but those of `backup`. `no-quorum` and
+  `quorum-unknown` are CRITICAL in every topic. For lag, `-w` and `-c` decide.
 - A message comes sooner if another one is sent anyway. A lost member's way back is not told.
 - An alert has the labels `cluster`, `code`, `severity`, and `member` unless it concerns the whole cluster.
   `RaftctlTwoWritable` also fires if only Prometheus reaches both servers. Controllers do not know the inventory, so a

@@ -196,7 +196,7 @@ def wait_until_healthy(
     tolerated: Collection[tuple[IssueCode, str | None]] = ((IssueCode.PAUSED, None),),
     what: str = "the cluster is set up, but",
 ) -> ClusterStatus:
-    """Wait until the cluster has no issues but those of backups and the `tolerated` ones, each given by code and member.
+    """Wait until the cluster has no issues but those of backups and the `tolerated` ones, by code and member.
 
     After `timeout` seconds, raises RaftctlError with `what` and the remaining problems."""
     problems: list[str] = []

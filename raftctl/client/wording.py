@@ -7,7 +7,7 @@ from typing import Final
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.maintenance import NO_END
 from raftctl.status.advice import problems
-from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
+from raftctl.status.model import BackupRow, ClusterStatus, IssueCode, MemberRow
 
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"
@@ -50,6 +50,33 @@ def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
     if state is MySQLState.REPLICA and row.mysql.writable and row.mysql.group and row.mysql.group.role == "primary":
         return MySQLState.PRIMARY  # in multi-primary mode; the JSON calls only one member so
     return state
+
+
+def backup_text(backup: BackupRow) -> str:
+    if backup.foreign_repository:
+        return "no backups: the repository has those of an earlier cluster of this name; see `raftctl restore --help`"
+    parts = [
+        f"last verified backup {last_backup(backup)}",
+        backup_work(backup),
+        backup.restorable_from and f"restores reach back to {backup.restorable_from}",
+        f"archive lag {archive_lag(backup)}" + (f" ({backup.archiver} archives)" if backup.archiver else ""),
+    ]
+    return ", ".join(filter(None, parts))
+
+
+def last_backup(backup: BackupRow) -> str:
+    """Without a lag, no archiver has read the repository yet."""
+    return backup.last_backup or ("unknown" if backup.archive_lag_seconds is None else "none")
+
+
+def archive_lag(backup: BackupRow) -> str:
+    return "unknown" if backup.archive_lag_seconds is None else f"{backup.archive_lag_seconds:.0f} s"
+
+
+def backup_work(backup: BackupRow) -> str:
+    if backup.maintaining:
+        return f"{backup.maintaining} maintains the repository"
+    return f"{backup.backing_up} makes one now" if backup.backing_up else ""
 
 
 def notices(status: ClusterStatus) -> list[str]:

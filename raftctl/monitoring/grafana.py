@@ -36,7 +36,7 @@ class Panel:
 def dashboard() -> Json:
     """Return the dashboard, for Grafana's import dialog or its provisioning."""
     panels, x, y, row_height = [], 0, 0, 0
-    for number, panel in enumerate((*_now(), *_over_time(), *_all_clusters()), 1):
+    for number, panel in enumerate((*_now(), *_over_time(), *_backups(), *_all_clusters()), 1):
         if x + panel.width > _COLUMNS:
             x, y, row_height = 0, y + row_height, 0
         row_height = row_height or _HEIGHTS[panel.kind]  # the first panel of a row decides
@@ -179,6 +179,18 @@ def _over_time() -> list[Panel]:
         Panel("timeseries", "Voters", 8, voters, "Without the required number of controllers, nothing fails over."),
         Panel("timeseries", "Replicas that may acknowledge", 8, replicas),
         Panel("timeseries", "Failovers and elections in 5 minutes", 8, changes),
+    ]
+
+
+def _backups() -> list[Panel]:
+    last = f"1000 * {_agreed('raftctl_last_backup_timestamp_seconds')}"
+    reach = f"time() - {_agreed('raftctl_restorable_from_timestamp_seconds')}"
+    lag = f"{_agreed('raftctl_archive_lag_seconds')} >= 0"
+    return [
+        Panel("row", "Backups"),
+        Panel("timeseries", "Archive lag", 12, {"lag": lag}, "The age of the oldest commit that is not archived.", "s"),
+        Panel("stat", "Last verified backup", 6, {"": last}, unit="dateTimeFromNow", empty="none"),
+        Panel("stat", "A restore reaches back", 6, {"": reach}, unit="s"),
     ]
 
 

@@ -57,6 +57,7 @@ _SUMMARIES: Final[Mapping[str, str]] = {
     Event.CHANGE_SETTINGS: "settings changed",
     Event.UNACKNOWLEDGED_REMOVED: "{member}: unacknowledged transactions removed",
     Event.UNACKNOWLEDGED_KEPT: "{member}: unacknowledged transactions kept",
+    Event.ARCHIVE_GAP: "the archive of the binary logs has a gap",
     Event.HOOK: "{member}: a hook has failed",
     Event.NOTIFY_FAILED: "{member} cannot deliver notifications",
 }

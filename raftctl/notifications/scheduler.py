@@ -19,6 +19,7 @@ from raftctl.notifications import occurrences
 from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
 from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key, events_after
 from raftctl.status.advice import problems
+from raftctl.status.catalogue import entry_of
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
@@ -172,6 +173,8 @@ class Scheduler:
         returning = {member for code, member in found if code in RETURNING}
 
         def is_hidden(code: str, member: str) -> bool:
+            if not entry_of(code).concerns_availability:
+                return _hides_backups(look)
             if code in CRITICAL and member != look.status.primary:
                 return False
             return member in (silent if code in AWAY else away)
@@ -213,6 +216,15 @@ def _only_lacks_its_controller(key: Key, look: Look) -> bool:
     """Whether the issue is an unreachable primary whose mysqld seems to work, as in a slow restart of a controller."""
     sources = {row.mysql.replicating_from for row in look.status.members if row.mysql}
     return key[0] == IssueCode.PRIMARY_UNREACHABLE and key[1] in sources
+
+
+def _hides_backups(look: Look) -> bool:
+    """Whether a problem of backups may go on unseen: only an archive that works proves its end."""
+    if (backup := look.status.backup) is None:
+        return False
+    is_stalled = any(issue.code is IssueCode.ARCHIVE_STALLED for issue in look.status.issues)
+    is_unknown = backup.archiver is None or backup.archive_lag_seconds is None
+    return is_stalled or is_unknown or not occurrences.situation(look.status, look.me).accepts_writes
 
 
 def _goes_along(key: Key, look: Look, events: Sequence[Occurrence], is_critical: bool) -> bool:

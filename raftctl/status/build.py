@@ -15,6 +15,7 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.maintenance import NO_END, utc
 from raftctl.cluster.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
+from raftctl.status.backups import judge_backups
 from raftctl.status.evidence import Answer, Evidence, gather_evidence
 from raftctl.status.issues import find_issues, single_points, vip_reports
 from raftctl.status.model import (
@@ -67,7 +68,8 @@ def build_status(
     readers = _outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
     issues = find_issues(evidence, rows, readers)
     tolerance = _tolerance(evidence, foresee, is_calm=not issues)
-    issues += single_points(tolerance.single_points, issues)
+    backup, of_backups = judge_backups(evidence)
+    issues += single_points(tolerance.single_points, issues) + of_backups
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -92,6 +94,7 @@ def build_status(
         failover_automatic=state.settings.failover_automatic if state else None,
         group_mode=_group_mode(evidence),
         vip=_vip_row(evidence),
+        backup=backup,
     )
 
 

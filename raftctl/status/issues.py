@@ -36,7 +36,7 @@ _BY_STATE: dict[str | None, tuple[IssueCode, str]] = {
 
 
 def find_issues(evidence: Evidence, rows: tuple[MemberRow, ...], outsiders: tuple[Outsider, ...]) -> tuple[Issue, ...]:
-    """Return all issues but the single points of failure, with the critical issues first."""
+    """Return all issues but the single points of failure and those of backups, with the critical issues first."""
     state, facts = evidence.state, evidence.facts
     # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
     is_known = state and (evidence.quorum.ok or state.phase is not Phase.UNINITIALIZED)

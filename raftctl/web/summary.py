@@ -7,7 +7,16 @@ from typing import Final
 
 import msgspec
 
-from raftctl.client.wording import UNREACHABLE, count, member_address, member_state, quorum_text
+from raftctl.client.wording import (
+    UNREACHABLE,
+    archive_lag,
+    backup_work,
+    count,
+    last_backup,
+    member_address,
+    member_state,
+    quorum_text,
+)
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole, Phase
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow, Outsider
@@ -52,6 +61,7 @@ class Figure(msgspec.Struct, frozen=True):
     value: str
     note: str = ""
     tone: Tone = Tone.PLAIN
+    is_time: bool = False  # the page shows `value` in the browser's zone
 
 
 def headline(status: ClusterStatus) -> Headline:
@@ -97,7 +107,7 @@ def _without_writable(status: ClusterStatus) -> Headline:
 
 
 def figures(status: ClusterStatus) -> list[Figure]:
-    """Return what the first line of `raftctl status` has."""
+    """Return what the first lines of `raftctl status` have."""
     quorum, is_known = status.quorum, status.phase is not None
     leader = f"leader {status.leader}" if quorum.ok else f"needs {quorum.required}"
     missing = Tone.WARNING if quorum.reachable < quorum.voters else Tone.PLAIN
@@ -117,7 +127,25 @@ def figures(status: ClusterStatus) -> list[Figure]:
     if vip := status.vip:
         holder = f"on {vip.holder or 'no known host'}"
         found.append(Figure("VIP", vip.address, holder, Tone.PLAIN if vip.holder else Tone.BAD))
-    return found
+    return found + _backups(status)
+
+
+def _backups(status: ClusterStatus) -> list[Figure]:
+    if (backup := status.backup) is None:
+        return []
+    if backup.foreign_repository:
+        return [Figure("Last backup", "none", "the repository is an earlier cluster's", Tone.WARNING)]
+
+    def tone(code: IssueCode) -> Tone:
+        return Tone.WARNING if any(issue.code is code for issue in status.issues) else Tone.PLAIN
+
+    last, first = backup.last_backup, backup.restorable_from
+    archiver = f"{backup.archiver or 'nobody'} archives"
+    return [
+        Figure("Last backup", last_backup(backup), backup_work(backup), tone(IssueCode.BACKUP_OVERDUE), bool(last)),
+        Figure("Archive lag", archive_lag(backup), archiver, tone(IssueCode.ARCHIVE_STALLED)),
+        Figure("Restorable from", first or "-", "", tone(IssueCode.ARCHIVE_GAP), bool(first)),
+    ]
 
 
 def _at_risk(status: ClusterStatus) -> Figure:

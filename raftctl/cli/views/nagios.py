@@ -9,6 +9,7 @@ import enum
 import math
 from collections.abc import Iterable, Sequence
 
+from raftctl.client.wording import backup_text
 from raftctl.cluster.facts import MySQLState
 from raftctl.errors import UsageError
 from raftctl.status.catalogue import Topic
@@ -104,6 +105,8 @@ def judge(
         problems += _thin_quorum(status)
     if topic in (*_BROAD, Topic.LAG):
         problems += _lagging(status, warning, critical, unknown_is_problem=topic is Topic.LAG)
+    if topic is Topic.BACKUP and status.backup is None and status.quorum.ok:
+        problems.append((Level.WARNING, "backups are off: set backup.repository, and run `raftctl bootstrap`"))
     problems.sort(key=lambda problem: -problem[0])
     level = max((found for found, _ in problems), default=Level.OK)
     texts = [text for _, text in problems[:TEXTS_MAX]]
@@ -165,10 +168,13 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
             return f"largest lag {max(_lags(status).values(), default=0.0):.1f} s"
         case Topic.CONTROLLERS:
             return f"{_controllers(status)} of {len(status.members)} controllers answer"
+        case Topic.BACKUP if status.backup:
+            return backup_text(status.backup)
         case _:
+            backup = f"; {backup_text(status.backup)}" if status.backup and topic is Topic.ALL else ""
             return (
                 f"primary {status.primary}, quorum {quorum.reachable}/{quorum.voters}, "
-                f"can lose {status.failures_tolerated} of its members{vip}"
+                f"can lose {status.failures_tolerated} of its members{vip}{backup}"
             )
 
 
@@ -204,6 +210,9 @@ def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Ran
             yield f"{name}_lag={lag:.3f}s;{warning};{critical};0"
     if every or topic is Topic.CONTROLLERS:
         yield f"controllers={_controllers(status)};;;0;{len(status.members)}"
+    if status.backup and topic in (Topic.ALL, Topic.BACKUP):
+        behind = status.backup.archive_lag_seconds
+        yield f"archive_behind={'U' if behind is None else f'{behind:.3f}s'};;;0"  # NAME_lag is a member's
 
 
 def _or_unknown(value: int | None) -> str:

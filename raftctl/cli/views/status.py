@@ -116,7 +116,8 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
     below = [*issues, *notices, *outsiders, *pending, *saved]
     where = status.durability.acknowledge_from if status.durability.required_acks else None
     note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")
-    return Group(summary, note, Text(""), members, *([Text(""), *below] if below else []))
+    backup = [prose(wording.backup_text(status.backup))] if status.backup else []
+    return Group(summary, *backup, note, Text(""), members, *([Text(""), *below] if below else []))
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import datetime as dt
 import logging
 import math
 import time
@@ -171,7 +172,7 @@ class _Families(Collector):
         self._sample = sample
 
     def collect(self) -> Iterator[Metric]:
-        for part in (_of_status, _of_tolerance, _of_failovers, _of_controller, _of_mysqld, _of_group):
+        for part in (_of_status, _of_tolerance, _of_failovers, _of_backups, _of_controller, _of_mysqld, _of_group):
             yield from part(self._sample)
 
 
@@ -242,6 +243,20 @@ def _of_failovers(sample: Sample) -> Iterator[Metric]:
         if last.seconds is not None:
             text = "How long the last failover took; absent while it runs, and if a MySQL group did it alone"
             yield _gauge("raftctl_last_failover_duration_seconds", text, last.seconds)
+
+
+def _of_backups(sample: Sample) -> Iterator[Metric]:
+    if sample.status is None or (backup := sample.status.backup) is None:
+        return
+    lag = math.nan if backup.archive_lag_seconds is None else backup.archive_lag_seconds
+    text = "Age of the oldest commit that is not archived, NaN if unknown; only with backups"
+    yield _gauge("raftctl_archive_lag_seconds", text, lag)
+    for name, text, at in (
+        ("last_backup", "When the last verified base backup was finished; absent without one", backup.last_backup),
+        ("restorable_from", "How far back a restore reaches; absent while there is a gap", backup.restorable_from),
+    ):
+        if at:
+            yield _gauge(f"raftctl_{name}_timestamp_seconds", text, dt.datetime.fromisoformat(at).timestamp())
 
 
 def _of_controller(sample: Sample) -> Iterator[Metric]:

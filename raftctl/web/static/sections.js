@@ -46,7 +46,8 @@ function hero(shown, { nowMs, stale }, history) {
         el("span.since", !stale && [since, !exact && shown.health === "ok" && last && `; last event ${roughly((nowMs - last.at_ms) / 1000)} ago`])),
       el("h1", { "aria-live": "polite" }, stale && "Last known: ", shown.headline.text)),
     el("dl.figures", shown.figures.map((one) =>
-      el(`div.${one.tone}`, { "data-figure": one.label }, el("dt", one.label), el("dd", el("b", one.value), el("small", one.note))))));
+      el(`div.${one.tone}`, { "data-figure": one.label }, el("dt", one.label),
+        el("dd", el("b", one.is_time ? clock(Date.parse(one.value)) : one.value), el("small", one.note))))));
 }
 
 function sentence(parts, flags) {

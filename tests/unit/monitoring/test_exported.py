@@ -20,6 +20,7 @@ from raftctl.monitoring.prometheus import rules
 from raftctl.status.history import Failover
 from raftctl.status.model import IssueCode
 from tests.support.builders.api_server import OPERATOR, asking, serving
+from tests.support.builders.backup_reports import with_backups
 from tests.support.builders.lone_leader import lone_leader
 from tests.support.builders.member_facts import (
     cut_off,
@@ -71,7 +72,11 @@ def test_acknowledgements_are_in_seconds():
 def test_rules_and_dashboard_name_only_metrics_that_exist():
     failovers = Failovers(last=Failover(0, "db1", 1.0))
     full = sample_of(
-        "db2", healthy_group(), failovers=failovers, tolerance=FaultTolerance(), expiries={"controller": 0}
+        "db2",
+        with_backups(healthy_group()),
+        failovers=failovers,
+        tolerance=FaultTolerance(),
+        expiries={"controller": 0},
     )
     used = set(re.findall(r"\braftctl_\w+", json.dumps([rules(), dashboard()])))
     assert used - set(values(full)) == {"raftctl_issue"}, "a healthy cluster has none"

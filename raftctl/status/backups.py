@@ -1,0 +1,125 @@
+"""Describe the backups from the members' reports, and find their problems. Points in time are Unix seconds.
+
+The archiver stores a snapshot in each interval, even without commits. So the age of the last one shows every way in
+which it can fail, also a repository that hangs without an error. The clock is the archiver's, never this machine's."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Final
+
+from raftctl.cluster.backups import Summary
+from raftctl.cluster.events import Event
+from raftctl.cluster.maintenance import utc
+from raftctl.cluster.state import ClusterState
+from raftctl.planner.backup_duties import base_member, newest_summary
+from raftctl.status.evidence import Evidence
+from raftctl.status.model import BackupRow, Issue, IssueCode
+
+SLACK_SECONDS: Final = 30.0  # on top of two intervals
+MAINTENANCE_SECONDS: Final = 1800.0
+FOREIGN_SECONDS: Final = 600.0  # to begin the restore for which a new cluster was set up
+NO_MEMBER_SECONDS: Final = 3600.0
+OVERDUE_SECONDS: Final = 86400.0
+_CHANGES: Final = (
+    Event.BEGIN_FAILOVER,
+    Event.BEGIN_SWITCHOVER,
+    Event.GROUP_ELECTED,
+    Event.COMPLETE_PROMOTION,
+)
+
+
+def judge_backups(evidence: Evidence) -> tuple[BackupRow | None, tuple[Issue, ...]]:
+    if evidence.state is None or not any(one.report.backup for one in evidence.peers.values()):
+        return None, ()
+    backups = _Backups(evidence, evidence.state)
+    row = backups.row()
+    return row, tuple(backups.issues(row))
+
+
+def _utc(time: float) -> str:
+    return utc(int(time * 1000))
+
+
+class _Backups:
+    def __init__(self, evidence: Evidence, state: ClusterState) -> None:
+        names = sorted(evidence.peers, key=lambda name: (name != state.primary, name))
+        self._state, self._primary = state, evidence.observation(state.primary)
+        self._reports = {name: evidence.peers[name].report for name in names}
+        self._told = {name: report.backup for name, report in self._reports.items() if report.backup}
+        self._archiver = next((n for n, one in self._told.items() if one.archive.runs and not one.archive.error), None)
+        self._main = self._told[self._archiver or next(iter(self._told))]
+        self._now, self._summary = self._main.now, newest_summary(self._reports)
+        self._since = self._now - max(one.now - one.since for one in self._told.values())
+
+    def row(self) -> BackupRow:
+        told = self._told.items()
+        is_foreign = any(one.archive.is_foreign for _, one in told)
+        summary = None if is_foreign else self._summary
+        first = math.ceil(summary.reaches_back) if summary and summary.reaches_back else None
+        return BackupRow(
+            last_backup=_utc(summary.last_backup) if summary and summary.last_backup else None,
+            archive_lag_seconds=self._lag_seconds(summary) if summary else None,
+            restorable_from=_utc(first) if first else None,
+            restorable_to=_utc(max(first, summary.complete_to)) if summary and first else None,
+            archiver=self._archiver,
+            error=next((f"{name}: {one.archive.error}" for name, one in told if one.archive.error), None),
+            backing_up=next((name for name, one in told if one.base.runs and not one.base.is_maintaining), None),
+            maintaining=next((name for name, one in told if one.base.runs and one.base.is_maintaining), None),
+            foreign_repository=is_foreign,
+        )
+
+    def _lag_seconds(self, summary: Summary) -> float:
+        """If the primary does not answer, assume that it has commits which are not archived."""
+        if self._primary and self._primary.gtid_executed <= summary.archived:
+            return 0.0
+        return round(max(self._now - max(summary.complete_to, self._main.caught_up_at), 0.0), 3)
+
+    def issues(self, row: BackupRow) -> Iterator[Issue]:
+        """The issues name no member: the duties move, and the problem stays the same."""
+        summary = self._summary
+        if row.foreign_repository:
+            if self._now - self._since > FOREIGN_SECONDS:
+                text = "nothing is backed up: the repository has the backups of an earlier cluster of this name"
+                yield Issue(IssueCode.FOREIGN_REPOSITORY, None, text)
+            return
+        if summary and summary.has_gap:
+            text = "the archive has a gap: no restore reaches the present until there is a new base backup"
+            yield Issue(IssueCode.ARCHIVE_GAP, None, text)
+        if self._is_stalled(row):  # the other jobs then fail too, usually for the same reason
+            what = f"is stalled at {_utc(summary.complete_to)}" if summary else "is stalled"
+            why = "the repository is slow or does not answer" if row.archiver else "no member archives"
+            why = f"the repository's maintenance on {row.maintaining} does not end" if row.maintaining else why
+            yield Issue(IssueCode.ARCHIVE_STALLED, None, f"the archive of the binary logs {what}: {row.error or why}")
+            return
+        if summary and (why := self._why_overdue(summary, row)):
+            yield Issue(IssueCode.BACKUP_OVERDUE, None, f"a base backup is overdue: {why}")
+        if errors := self._errors(of_maintenance=True):
+            yield Issue(IssueCode.BACKUP_MAINTENANCE_FAILING, None, f"the repository's maintenance {errors[-1]}")
+
+    def _is_stalled(self, row: BackupRow) -> bool:
+        limit = 2 * self._main.interval_seconds + SLACK_SECONDS + (MAINTENANCE_SECONDS if row.maintaining else 0.0)
+        maintained = max(one.base.changed_at + self._now - one.now for one in self._told.values())
+        worked = max(self._summary.complete_to if self._summary else self._since, maintained)
+        state = self._state
+        change = [one.at_ms / 1000 for one in state.history if one.epoch == state.epoch and one.kind in _CHANGES]
+        if self._summary and change and change[0] - worked > limit:
+            return True  # it was so before the primary changed
+        # Nobody archives without a primary, and that is another problem.
+        return bool(self._primary and self._primary.writable) and self._now - max([worked, *change]) > limit
+
+    def _why_overdue(self, summary: Summary, row: BackupRow) -> str:
+        schedule, last = self._main.schedule, summary.last_backup
+        if not summary.is_base_due(schedule, self._now):
+            return ""
+        if len(errors := self._errors(of_maintenance=False)) > 1:
+            return f"it {errors[-1]}"
+        late = self._now - (schedule.next_after(last) if last else self._since)
+        if late > NO_MEMBER_SECONDS and not base_member(self._state, self._reports):
+            return "no member is fit to make it"
+        return f"the last one is from {row.last_backup}" if last and late > OVERDUE_SECONDS else ""
+
+    def _errors(self, *, of_maintenance: bool) -> list[str]:
+        failed = ((name, job) for name, one in self._told.items() for job in one.failed)
+        return [f"has failed on {name}: {job.error}" for name, job in failed if job.is_maintaining is of_maintenance]
