@@ -157,6 +157,11 @@
       changed_when: false
       failed_when: false
 
+    - name: Let MySQL purge expired binary logs again
+      ansible.builtin.command:
+        argv: [/opt/raftctl/raftctl, controller, release-binlogs, --config, "{{ raftctl_directory }}/controller.yaml"]
+        removes: "{{ raftctl_directory }}/state/binlog-hold.json"
+
     - name: Delete the command, unless a package owns it
       ansible.builtin.command:
         argv: [find, /usr/bin/raftctl, -lname, /opt/raftctl/raftctl, -print, -delete]
