@@ -177,9 +177,9 @@ def archive_continuously(site: Site, link: Link, is_outdated: Callable[[], bool]
         except (RaftctlError, OSError) as error:
             if not link.status.error:
                 logger.warning("cannot archive: %s", error)
-            if not link.status.lacks:
-                patience.restart(GIVE_UP_SECONDS)
             lacks = error.gtids if isinstance(error, LacksLogs) else GTIDSet()
+            if not link.status.lacks or link.status.lacks - lacks:  # another member makes progress
+                patience.restart(GIVE_UP_SECONDS)
             link.failed(error, lacks=lacks, is_foreign=isinstance(error, ForeignRepository))
         if _on_duty(link, Deadline(min(pauses.failed(), 5.0 if lacks else interval))) is None or is_outdated():
             return

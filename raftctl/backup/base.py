@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from raftctl.backup.aside import Aside, Progress
 from raftctl.backup.catalog import Base, Catalog, Copy
+from raftctl.backup.event_statuses import keep_list
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
@@ -23,7 +24,7 @@ from raftctl.cluster.backups import Order
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies
-from raftctl.mysql.connection import sessions, variables
+from raftctl.mysql.connection import variables
 from raftctl.mysql.observe.files import innodb_bytes
 from raftctl.waiting import Deadline, wait_until
 
@@ -51,9 +52,11 @@ def own_history(site: Site, link: Link) -> tuple[Catalog, str]:
 def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
     """The backup has all that was committed before this call. Raises RaftctlError and OSError."""
     order, aside = link.with_primary(PRIMARY_SECONDS), site.aside("base")
+    tidy(site)
     aside.create()
     try:
         options = _copy(site, link, aside, progress)
+        keep_list(site, aside)
         progress("starting a server on the copy", None)
         with aside.running([*options, "--server-id=0"]) as conn:  # without an id, it opens no replication channel
             gtids = variables.gtid_executed(conn)
@@ -88,6 +91,13 @@ def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
     return base
 
 
+def tidy(site: Site) -> None:
+    """End an earlier job's CLONE, which outlives its client, and delete its copy. Raises RaftctlError."""
+    with site.connect() as conn:
+        copies.end_own_clones(conn)
+    site.aside("base").remove()
+
+
 def _is_known(order: Order | None, base: Base) -> bool:
     summary = order.summary if order else None
     return summary is not None and (summary.last_backup or 0.0) >= base.finished and summary.complete_to >= base.at
@@ -112,9 +122,8 @@ def _copy(site: Site, link: Link, aside: Aside, progress: Progress) -> tuple[str
                     progress("copying the data", min(aside.size() / size, 1.0))
                     measure.restart(2.0)
         except BaseException:
-            with contextlib.suppress(RaftctlError), site.connect() as other:  # a CLONE outlives its client
-                if other.server_pid() == conn.server_pid():
-                    sessions.kill(other, conn.thread_id, only_query=True)
+            with contextlib.suppress(RaftctlError), site.connect() as other:
+                copies.end_own_clones(other)
             raise
         cloning.result()
     return options

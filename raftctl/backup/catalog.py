@@ -7,6 +7,7 @@ parent's, but only for the transactions that it began with: what a restore has g
 from __future__ import annotations
 
 import datetime as dt
+import functools
 import hashlib
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
@@ -142,7 +143,10 @@ class ForeignRepository(RefusedError):
 
 
 class Catalog:
-    def __init__(self, stored: Iterable[AnyStored] = ()) -> None:
+    """`is_whole`: every snapshot could be read. If not, nobody knows what the newest state is, or what is needed."""
+
+    def __init__(self, stored: Iterable[AnyStored] = (), *, is_whole: bool = True) -> None:
+        self.is_whole = is_whole
         self.stored: list[AnyStored] = []
         self.histories: dict[str, History] = {}
         self._segments: dict[str, Segment] = {}
@@ -176,7 +180,7 @@ class Catalog:
         return self._segments.get(segment.name, segment)
 
     def start_of(self, segment: Segment) -> GTIDSet:
-        return self.histories[segment.history].gtids | segment.before
+        return (self.histories[segment.history].gtids - segment.gtids) | segment.before
 
     def archived(self, history: str) -> GTIDSet:
         """Return the transactions up to the archive's end, with those in its gaps."""
@@ -238,6 +242,8 @@ class Catalog:
     def summary(self, history: str) -> Summary:
         archived, bases = self.archived(history), self.usable_bases(history)
         reach = min((window.first for window in self.windows(history) if archived <= window.gtids), default=None)
+        if reach == (start := self.histories[history]).began and start.parent in self.histories:
+            reach = self.summary(start.parent).reaches_back or reach
         return Summary(
             archived=archived,
             complete_to=self.complete_to(history),
@@ -273,14 +279,29 @@ class Catalog:
         if not own:
             if not self._admits(lineage, order.executed):
                 raise ForeignRepository
-            return History.new(lineage, order.epoch, order.kept, began=now)
+            return self._after_loss(order) or History.new(lineage, order.epoch, order.kept, began=now)
         last = max(own, key=lambda one: (one.epoch, one.began))
-        name = last.history
-        epoch = max(one.epoch for one in self.stored if not isinstance(one, Copy) and one.history == name)
-        if order.epoch <= epoch or self.newest(name) <= order.executed:
+        # Of its own epoch, another member may have stored more than this report shows.
+        if all(one.gtids <= order.executed for one in self._of(last.history) if one.epoch < order.epoch):
             return last
-        common = self.archived(name) & order.executed
-        return History.new(lineage, order.epoch, common, began=self.complete_to(name), parent=name)
+        return self._child(last.history, order, order.executed)
+
+    def _of(self, history: str) -> list[History | Base | Segment]:
+        return [self.histories[history], *self.bases(history), *self.segments(history)]
+
+    def _child(self, parent: str, order: Order, survived: GTIDSet) -> History:
+        common, began = self.archived(parent) & survived, self.complete_to(parent) + 0.001
+        return History.new(order.lineage, order.epoch, common, began=round(began, 6), parent=parent)
+
+    def _after_loss(self, order: Order) -> History | None:
+        """Only what the primary had at its promotion is the parent's: it may have used lost numbers again since."""
+        parent = self.current()
+        if parent is None or not order.lineage.is_same_cluster(parent.lineage):
+            return None
+        epoch = max(one.epoch for one in self._of(parent.history))
+        later = [gtids for since, gtids in order.survived.items() if since > epoch]
+        survived = functools.reduce(GTIDSet.__and__, later) if later else None
+        return self._child(parent.history, order, survived) if survived else None
 
     def _admits(self, lineage: Lineage, executed: GTIDSet) -> bool:
         current = self.current()
@@ -301,7 +322,7 @@ class Catalog:
         """Return what no restore to a time within `keep_seconds` needs. `history` is the cluster's own.
 
         Nothing expires while its newest state cannot be restored. Time counts only as far as the archive has come."""
-        if self.route(history, self.newest(history)) is None:
+        if not self.is_whole or self.route(history, self.newest(history)) is None:
             return list(self.superseded())
         now = min(now, self.complete_to(history))
         needed = [one for name in self.histories for one in self._needed(name, now - keep_seconds)]

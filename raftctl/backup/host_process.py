@@ -80,7 +80,7 @@ def do_duty(config_file: Path, duty: Duty) -> None:
     if (settings := load_settings(path)) is None:
         return
     site = Site.of_member(config, settings)
-    with site.alone(duty), Link(config.directory, duty) as link, explained():
+    with site.alone(duty, wait_seconds=10.0), Link(config.directory, duty) as link, explained():
         if duty is Duty.ARCHIVE:
             archive_continuously(site, link, lambda: link.has_lost_controller or load_settings(path) != settings)
             return
@@ -91,6 +91,14 @@ def do_duty(config_file: Path, duty: Duty) -> None:
             logger.info("the base backup %s is verified and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
         if catalog.bases():
             base.maintain(site, link, lambda *_: None)
+
+
+def tidy(config_file: Path) -> None:
+    """Remove what a base backup has left that did not end by itself."""
+    if settings := load_settings(HostLayout(str(config_file.parent)).backup):
+        site = Site.of_member(load(config_file), settings)
+        with site.alone(Duty.BASE), explained():
+            base.tidy(site)
 
 
 def serve(config_file: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
@@ -57,6 +58,15 @@ class Create(Job[Created], frozen=True, kw_only=True):
                 link.failed(error)
                 return Created(made, (str(error),))
         return Created(made)
+
+
+class Hurry(Job[None], frozen=True, kw_only=True):
+    """Let this member's archiver begin its next round now."""
+
+    def run(self, site: Site, progress: Progress) -> None:
+        progress("waiting: for the archive", None)
+        with Link(site.member.directory, None) as link:
+            link.tell(changed_at=time.time())
 
 
 class PlanRestore(Job[restore.Plan], frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import re
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -35,6 +36,7 @@ MAINTENANCE_STALL_SECONDS: Final = 900.0  # it deletes files and walks trees, wh
 _REPACK: Final = "4G"  # at most, in one run: the archive waits meanwhile
 _AT_ONCE: Final = 500  # tags in one argument, and snapshots in one call
 _FILES: Final = {History: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog"}
+_SKIPPED: Final = re.compile(r"Ignoring|could not load snapshot")  # restic only warns, and exits with 0
 _SETS: Final = ("gtids", "before")
 _LISTS: Final = ("options", "emptied")
 
@@ -76,15 +78,20 @@ class Repository:
         self._own = f"raftctl={quote(settings.cluster, safe='')}"
 
     def catalog(self) -> Catalog:
-        listing = partial(self.restic.run, "read", "--no-lock", "snapshots", "--json", f"--tag={self._own}")
+        """A snapshot may be forgotten while restic reads it, so only a second failure counts."""
         try:
-            output = listing()
+            if (catalog := self._listed()).is_whole:
+                return catalog
         except RepositoryError as error:
             if error.reason != "repository":
                 raise
-            output = listing()  # a snapshot may have been forgotten while it was read
+        return self._listed()
+
+    def _listed(self) -> Catalog:
+        output = self.restic.run("read", "--no-lock", "snapshots", "--json", f"--tag={self._own}")
         snapshots: list[_Snapshot] | None = from_json(output, list[_Snapshot] | None)
-        return Catalog(filter(None, (from_tags(one.id, one.tags) for one in snapshots or ())))
+        stored = [from_tags(one.id, one.tags) for one in snapshots or ()]
+        return Catalog(filter(None, stored), is_whole=all(stored) and not _SKIPPED.search(self.restic.warnings))
 
     # --- writing ---------------------------------------------------------------------------------------
 
@@ -131,7 +138,7 @@ class Repository:
                     raise
             self.restic.run("unlock", "unlock")
             before, locks = locks, self.restic.run("read", "--no-lock", "list", "locks").strip()
-            if not set(before.split()) & set(locks.split()):
+            if not locks or set(before.split()) != set(locks.split()):
                 unchanged.restart(DEAD_LOCK_SECONDS)
             elif ends_dead_locks and unchanged.has_passed:
                 self.restic.run("unlock", "unlock", "--remove-all")

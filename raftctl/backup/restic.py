@@ -48,6 +48,7 @@ class Restic:
 
     def __init__(self, settings: BackupSettings, scratch: Path, *, stall_seconds: float = STALL_SECONDS) -> None:
         self.stall_seconds = stall_seconds
+        self.warnings = ""  # of the last `run` that has succeeded
         self._settings = settings
         self._scratch = scratch
 
@@ -94,6 +95,7 @@ class Restic:
         """Return restic's output."""
         with in_memory() as output, self.start(*arguments, stdin=stdin, stdout=output) as child:
             self.finish(child, what, tick, stall_seconds=stall_seconds)
+            self.warnings = child.errors
             output.seek(0)
             return output.read()
 

@@ -74,6 +74,9 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
         history, gtids, time = _before(repository, catalog, histories, target.before)
     elif target.time is not None:
         (history, gtids), time = _at(repository, catalog, histories, target.time), target.time
+    elif not catalog.is_whole:
+        text, hint = "a snapshot cannot be read, so the newest state is unknown", "see `restic check`, or use --to-time"
+        raise RefusedError(text, reason="repository", causes=_reach(catalog), hint=hint)
     else:
         history, gtids = histories[0], catalog.newest(histories[0])
         time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
@@ -193,6 +196,30 @@ def build(
         progress("writing the copy to disk", None)
     with aside.new_file(aside.directory / _MARK) as mark:
         mark.write(_proof(route))
+
+
+def advance(
+    repository: Repository, route: Route, aside: Aside, progress: Progress, *, then: Callable[[Connection], object]
+) -> bool:
+    """Like `build`, but only replay the rest onto a proven copy of an earlier point. Return False if there is none."""
+    try:
+        proof = msgspec.json.decode(aside.read(aside.directory / _MARK), type=dict[str, str])
+        built = GTIDSet.parse(proof["gtid_executed"])
+    except (msgspec.DecodeError, KeyError, ValueError):
+        return False
+    if proof.get("history") != route.history or not route.base.gtids <= built <= route.gtids:
+        return False
+    with aside.new_file(aside.directory / _MARK) as mark:
+        mark.write(b"{}")
+    pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - built)]
+    with aside.running([*route.base.options, *_replay_options(route)]) as conn:
+        _require_state(conn, built, "the earlier copy")
+        _replay(repository, pieces, aside, conn, progress)
+        _require_state(conn, route.gtids, "the restored copy")
+        then(conn)
+    with aside.new_file(aside.directory / _MARK) as mark:
+        mark.write(_proof(route))
+    return True
 
 
 def _unpack(repository: Repository, route: Route, aside: Aside, progress: Progress) -> None:

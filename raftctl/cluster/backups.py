@@ -82,7 +82,9 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
 class BackupReport(msgspec.Struct, frozen=True, kw_only=True):
     """The part of a member's report about backups. Each member passes on the last `summary` that it has heard of.
 
-    `now`: its clock. `since`: when its controller began to look after backups."""
+    `now`: its clock. `since`: when its controller began to look after backups.
+    `caught_up_at`: when it last saw that all of the primary's transactions were archived.
+    `failed`: how its last base jobs ended, at most two, unless one has succeeded since."""
 
     now: float
     since: float
@@ -91,6 +93,8 @@ class BackupReport(msgspec.Struct, frozen=True, kw_only=True):
     summary: Summary | None = None
     archive: JobStatus = JobStatus()
     base: JobStatus = JobStatus()
+    caught_up_at: float = 0.0
+    failed: tuple[JobStatus, ...] = ()
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,7 +102,8 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
     `executed`: the primary's transactions; None while no primary takes writes. `kept`: those that no failover can cut.
     `duties`: the jobs that should run here. `may_copy`: a CLONE from this mysqld is in nobody's way.
-    `lost`: what no member can archive. `changes` differs whenever a base backup was added or removed."""
+    `lost`: what no member can archive. `changes` differs when a base backup came or went, or a person waits.
+    `survived`: what the new primary had after each accepted loss of writes, by epoch."""
 
     lineage: Lineage
     epoch: int
@@ -109,4 +114,5 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     may_copy: bool = False
     lost: GTIDSet = GTIDSet()
     changes: float = 0.0
+    survived: dict[int, GTIDSet] = {}
     summary: Summary | None = None

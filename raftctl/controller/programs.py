@@ -32,6 +32,12 @@ def _backup_duty(duty: str, config: Path) -> None:
     do_duty(config, Duty(duty))
 
 
+def _backup_tidy(config: Path) -> None:
+    from raftctl.backup.host_process import tidy
+
+    tidy(config)
+
+
 def _backup_job(config: Path) -> None:
     from raftctl.backup.host_process import serve
 
@@ -44,5 +50,6 @@ PROGRAMS: Final[Mapping[str, Callable[[Path], None]]] = {
     "pre-start": _pre_start,
     "backup-archive": lambda config: _backup_duty("archive", config),
     "backup-base": lambda config: _backup_duty("base", config),
+    "backup-tidy": _backup_tidy,
     "backup-job": _backup_job,
 }

@@ -13,6 +13,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import NO_EXPIRY_OR_HISTORY, stored_form
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.secret import Secret
 
@@ -91,6 +92,16 @@ def read_setup(conn: Connection) -> Setup:
 
 def clone_into(conn: Connection, directory: Path) -> None:
     conn.execute("CLONE LOCAL DATA DIRECTORY = %s", (str(directory),), timeout=LONG_SECONDS)
+
+
+def end_own_clones(conn: Connection) -> None:
+    """End each `clone_into` of this account."""
+    sql = "SELECT ID FROM performance_schema.processlist WHERE USER = %s AND INFO LIKE 'CLONE LOCAL%%'"
+
+    def running() -> frozenset[int]:
+        return frozenset(row["ID"] for row in conn.query(sql, (conn.endpoint.user,)))
+
+    end_sessions(conn, running, timeout=conn.timeout)
 
 
 # --- on the copy --------------------------------------------------------------------------------------

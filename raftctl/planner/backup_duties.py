@@ -22,9 +22,21 @@ _NEEDS_NO_DONOR: Final = (MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.DOW
 
 
 def lineage_of(state: ClusterState, cluster_id: str) -> Lineage:
-    losses = (e.epoch for e in state.history if e.kind == Event.LOSS_ACCEPTED and "failover" in e.detail)
+    losses = _lossy_failovers(state)
     founded = next((entry.at_ms for entry in state.history if entry.kind == Event.INIT_CLUSTER), 0)
     return Lineage(cluster_id=cluster_id, founded=founded, branch=state.branch, loss_epoch=max(losses, default=0))
+
+
+def _lossy_failovers(state: ClusterState) -> set[int]:
+    return {entry.epoch for entry in state.history if entry.kind == Event.LOSS_ACCEPTED and "failover" in entry.detail}
+
+
+def _survived(state: ClusterState) -> dict[int, GTIDSet]:
+    found = dict.fromkeys(_lossy_failovers(state), GTIDSet())
+    for entry in state.history:
+        if entry.kind == Event.FORCE_MEMBERS or (entry.epoch in found and entry.kind == Event.PROMOTE):
+            found[entry.epoch] = GTIDSet.parse(entry.detail.get("certificate", ""))
+    return found
 
 
 def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) -> Order:
@@ -37,6 +49,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         if not told.archive.error or told.archive.is_foreign:
             break
     lacking = [told.archive.lacks for told in archivers.values()]
+    are_all_asked = lacking and archivers.keys() >= set(state.data_members)
     is_needed = me in (state.primary, state.target) and me not in base_candidates(state, reports)
     return Order(
         lineage=lineage,
@@ -46,7 +59,8 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         is_primary=state.primary == me,
         duties=frozenset(() if executed is None else duties),
         may_copy=not is_needed and me not in state.rebuilds,
-        lost=functools.reduce(GTIDSet.__and__, lacking) if lacking else GTIDSet(),
+        lost=functools.reduce(GTIDSet.__and__, lacking) if are_all_asked else GTIDSet(),
+        survived=_survived(state),
         changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
         summary=newest_summary(reports),
     )
@@ -74,7 +88,8 @@ def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
     is_settled = all(report.mysql is None or report.mysql.state in _NEEDS_NO_DONOR for report in reports.values())
     if replicas or not is_settled or state.rebuilds or state.joining or _executed(state, reports) is None:
         return replicas
-    return [state.primary]
+    seen = reports[state.primary].observation  # a CLONE hangs while commits wait
+    return [state.primary] if seen and seen.semi_sync.can_commit(state.source_acks) else []
 
 
 def _with_backups(names: list[str], reports: Reports) -> dict[str, BackupReport]:
@@ -114,4 +129,4 @@ def _kept(executed: GTIDSet, state: ClusterState, reports: Reports) -> GTIDSet:
     replicas = [name for name in state.sync_set if name != state.primary]
     if not (state.engine.traits.counts_acks and state.required_acks and any(name in reports for name in replicas)):
         return executed
-    return executed & GTIDSet.union_of(report.on_disk for name, report in reports.items() if name != state.primary)
+    return executed & GTIDSet.union_of(reports[name].on_disk for name in replicas if name in reports)

@@ -8,9 +8,12 @@ import asyncio
 import contextlib
 import dataclasses
 import logging
+import os
 import sys
+import threading
 import time
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -35,7 +38,7 @@ logger = logging.getLogger(__name__)
 SILENCE_SECONDS: Final = 30.0  # until a job counts as dead, or as not started
 SETTLE_SECONDS: Final = 1.0  # after a change of primary, the processors are the cluster's
 MAINTENANCE_SECONDS: Final = 25 * 3600.0  # at the latest; it also follows each scheduled base backup
-_PAUSES: Final = {Duty.ARCHIVE: (2.0, 60.0), Duty.BASE: (15.0, 3600.0)}
+_PAUSES: Final = {Duty.ARCHIVE: (1.0, 30.0), Duty.BASE: (10.0, 3600.0)}
 
 
 @dataclasses.dataclass
@@ -44,6 +47,7 @@ class _Job:
     status: JobStatus = dataclasses.field(default_factory=JobStatus)
     heard_at: float = 0.0
     wanted_since: float | None = None
+    failed: tuple[JobStatus, ...] = ()
 
 
 class BackupWatch(Watcher):
@@ -57,6 +61,8 @@ class BackupWatch(Watcher):
         self._since, self._problem = time.time(), ""
         self._jobs = {duty: _Job(Backoff(*_PAUSES[duty]), heard_at=self._context.clock()) for duty in Duty}
         self._told: Summary | None = None  # by this host's archiver
+        self._caught_up_at = self._asked_at = 0.0
+        self._tidying = Backoff(SILENCE_SECONDS, MAINTENANCE_SECONDS)
         self.summary: Summary | None = None
         self.settings: BackupSettings | None = None
         try:
@@ -77,6 +83,8 @@ class BackupWatch(Watcher):
             summary=self.summary,
             archive=broken or self._jobs[Duty.ARCHIVE].status,
             base=broken or self._jobs[Duty.BASE].status,
+            caught_up_at=self._caught_up_at,
+            failed=self._jobs[Duty.BASE].failed,
         )
 
     async def run(self) -> None:
@@ -96,6 +104,13 @@ class BackupWatch(Watcher):
     async def check(self) -> None:
         order, now = self._order(), self._context.clock()
         self._learn(order.summary)
+        if self.summary and order.executed is not None and order.executed <= self.summary.archived:
+            self._caught_up_at = time.time()
+        if self._jobs[Duty.BASE].status.runs:
+            self._tidying.reset()
+        elif self.settings and self._tidying.is_due(now):
+            self._tidying.failed(now)
+            threading.Thread(target=self._tidy, args=(self.settings.work_dir,), daemon=True).start()  # it may hang
         for duty, job in self._jobs.items():
             if job.status.runs and now - job.heard_at > SILENCE_SECONDS:
                 self._ended(job, f"the {duty} job does not answer; see `journalctl -u raftctl-{duty}`")
@@ -121,19 +136,26 @@ class BackupWatch(Watcher):
 
     async def _start(self, duty: Duty, job: _Job) -> None:
         job.status, job.heard_at = replace(job.status, runs=True), self._context.clock()
-        argv = [sys.executable, "-m", "raftctl", "controller", f"backup-{duty}", "--config", self._layout.config]
         try:
-            await self._in_thread(launch, duty, argv, isinstance(self._context.services, SystemdServices))
+            await self._in_thread(self._launch, duty)
         except HostError as error:
             self._ended(job, f"cannot start the {duty} job: {error}")
 
+    def _launch(self, job: str) -> None:
+        argv = [sys.executable, "-m", "raftctl", "controller", f"backup-{job}", "--config", self._layout.config]
+        launch(job, argv, isinstance(self._context.services, SystemdServices))
+
+    def _tidy(self, work_dir: str) -> None:
+        """A killed job, or a loss of power, leaves a copy of all data. Its CLONE may even go on."""
+        if os.path.lexists(Path(work_dir, f"raftctl-{Duty.BASE}")):
+            with contextlib.suppress(HostError):
+                self._launch("tidy")
+
     def _ended(self, job: _Job, error: str) -> None:
         job.status = replace(job.status, runs=False, error=error)
+        job.failed = (*job.failed[-1:], job.status) if error else ()
         job.wanted_since = None
-        if error:
-            job.pauses.failed(self._context.clock())
-        else:
-            job.pauses.reset()
+        job.pauses.failed(self._context.clock())  # also without an error: only a new result ends the pause
 
     def _order(self) -> Order:
         context, state = self._context, self._context.log.state
@@ -141,13 +163,16 @@ class BackupWatch(Watcher):
         if self._mysqld.confirmed:  # else the state may name a primary of long ago
             reports = {name: one for name, one in context.reports().items() if context.hears(name)}
             reports = {**reports, context.me: replace(self._report, backup=self.report)}
-        return order_for(context.me, state, reports, lineage_of(state, context.cluster_id))
+        order = order_for(context.me, state, reports, lineage_of(state, context.cluster_id))
+        return replace(order, changes=order.changes + self._asked_at)
 
     def _learn(self, summary: Summary | None) -> None:
         before, self.summary, base = self.summary, summary or self.summary, self._jobs[Duty.BASE]
-        if before and summary and (summary.last_backup or 0) > (before.last_backup or 0) and not base.status.runs:
-            base.status, base.heard_at = JobStatus(changed_at=base.status.changed_at), self._context.clock()
+        if before and summary and (summary.last_backup, summary.has_gap) != (before.last_backup, before.has_gap):
             base.pauses.reset()
+            if not base.status.runs:
+                base.status, base.heard_at = JobStatus(changed_at=base.status.changed_at), self._context.clock()
+                base.failed = ()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         last: Message | None = None
@@ -165,6 +190,7 @@ class BackupWatch(Watcher):
 
     def _heard(self, message: Message) -> None:
         if message.duty is None:
+            self._asked_at = message.status.changed_at or self._asked_at
             return
         job, status, summary = self._jobs[message.duty], message.status, message.summary
         if status.error and status.error != job.status.error:

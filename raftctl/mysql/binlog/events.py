@@ -53,11 +53,11 @@ class MalformedEvent(ValueError):
 class GTIDEvent(NamedTuple):
     """A transaction's GTID, and its `length` in bytes including the GTID event.
 
-    `microseconds`: the Unix time of its commit, on the server where it began."""
+    `microseconds`: the Unix times of its commit here and, if that is another one, of the original commit."""
 
     gtid: Interval
     length: int
-    microseconds: int
+    microseconds: tuple[int, ...]
 
 
 class Reader:
@@ -137,15 +137,14 @@ def parse_gtid(kind: int, body: bytes) -> GTIDEvent:
 def _parse_untagged(reader: Reader) -> GTIDEvent:
     _, source, number, _, _, _ = _GTID_FIXED.unpack(reader.take(_GTID_FIXED.size))
     has_original, time = divmod(reader.fixed(_COMMIT_TIME_BYTES), 1 << (8 * _COMMIT_TIME_BYTES - 1))
-    if has_original:
-        time = reader.fixed(_COMMIT_TIME_BYTES) or time
-    return GTIDEvent(_interval(_uuid(source), "", number, number), reader.packed(), time)
+    times = (time, reader.fixed(_COMMIT_TIME_BYTES) or time) if has_original else (time,)
+    return GTIDEvent(_interval(_uuid(source), "", number, number), reader.packed(), times)
 
 
 def _parse_tagged(reader: Reader) -> GTIDEvent:
     for _ in range(3):  # format version, length, last field that a reader must understand
         reader.variable()
-    source, number, tag, length, time = b"", 0, "", 0, 0
+    source, number, tag, length, times = b"", 0, "", 0, []
     while reader and not length:
         match reader.variable():
             case field if field == _FIELD_UUID:
@@ -157,12 +156,12 @@ def _parse_tagged(reader: Reader) -> GTIDEvent:
             case field if field == _FIELD_LENGTH:
                 length = reader.variable()
             case field if field in _FIELDS_TIME:
-                time = reader.variable() or time
+                times.append(reader.variable())
             case _:
                 reader.variable()
     if len(source) != 16 or not length:
         raise MalformedEvent("a GTID event lacks its UUID or its length")
-    return GTIDEvent(_interval(_uuid(source), tag, number, number), length, time)
+    return GTIDEvent(_interval(_uuid(source), tag, number, number), length, tuple(filter(None, times)) or (0,))
 
 
 def is_flush(body: bytes) -> bool:

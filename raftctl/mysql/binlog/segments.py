@@ -24,6 +24,7 @@ HEADER: Final = struct.Struct("<IBIIIH")  # time, type, server id, size, end pos
 _GTIDS: Final = (EventType.GTID, EventType.GTID_TAGGED)
 _INTACT: Final = 0x2144DF1C  # the CRC-32 of any bytes that end with their own CRC-32
 _CREATED: Final = slice(HEADER.size + 52, HEADER.size + 56)  # in a description: not 0 after a restart of the server
+_SERVER_ID: Final = slice(5, 9)
 _IGNORABLE: Final = 0x80
 _PART_BYTES: Final = 1 << 20
 _TICK_BYTES: Final = 16 << 20
@@ -69,6 +70,11 @@ def has_checksums(description: bytes) -> bool:
     return description[-5] == 1
 
 
+def _time(header: bytes, description: bytes, microseconds: tuple[int, ...]) -> float:
+    """Return when the primary committed it. What `mysqlbinlog | mysql` brings in has an older original time."""
+    return microseconds[0 if header[_SERVER_ID] == description[_SERVER_ID] else -1] / 1e6
+
+
 def copy_from_server(
     conn: Connection,
     out: IO[bytes],
@@ -103,7 +109,7 @@ def copy_from_server(
                 is_described = True
             statements, end = _copy_transaction(event, events, length, out, has_checksums(description), tick)
             collected.add(gtid)
-            copied.time, copied.statements = microseconds / 1e6, copied.statements + statements
+            copied.time, copied.statements = _time(event, description, microseconds), copied.statements + statements
             if not has_skipped:
                 copied.position = Position(file, end) if length < 1 << 30 else None  # a position has only 32 bits
             left, size = left - 1, size + length
@@ -178,7 +184,7 @@ def transactions(segment: IO[bytes]) -> Iterator[Logged]:
             if not size <= length <= end - offset:
                 raise MalformedEvent(f"the transaction at offset {offset} is incomplete")
             size = length
-            yield Logged(gtid, microseconds / 1e6, offset, offset + size, description)
+            yield Logged(gtid, _time(header, description, microseconds), offset, offset + size, description)
         offset += size
 
 

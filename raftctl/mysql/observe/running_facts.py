@@ -103,9 +103,11 @@ def read_only_schemas(conn: Connection) -> int:
 
 
 def completed_clone(conn: Connection) -> str:
-    """Return when the CLONE began from which this server has its data, "" if there is none."""
+    """Return when the CLONE began from which this server has its data.
+
+    It is "" if there is none, and from a base backup until mysqld restarts: MySQL shows only the last CLONE."""
     began = "SELECT CAST(BEGIN_TIME AS CHAR) FROM performance_schema.clone_status WHERE STATE = 'Completed'"
-    return str(conn.scalar(began) or "")
+    return str(conn.scalar(f"{began} AND DESTINATION = 'LOCAL INSTANCE'") or "")
 
 
 def innodb_corruption(conn: Connection) -> str:

@@ -123,7 +123,8 @@ def clone_progress(conn: Connection) -> CloneProgress | None:
         " stage.DATA AS bytes_done, stage.ESTIMATE AS bytes_estimated"
         " FROM performance_schema.clone_status AS status"
         " JOIN performance_schema.clone_progress AS stage USING (ID)"
-        " WHERE stage.STATE <> 'Not Started' ORDER BY stage.BEGIN_TIME"
+        " WHERE status.DESTINATION = 'LOCAL INSTANCE'"  # a backup's CLONE into a directory shows here, too
+        " AND stage.STATE <> 'Not Started' ORDER BY stage.BEGIN_TIME"
     )
     if not rows:
         return None
@@ -172,7 +173,8 @@ def was_refused(conn: Connection) -> bool:
 
 def last_clone(conn: Connection) -> str:
     """Return `CloneProgress.began` of the last CLONE, "" if there was none."""
-    return str(conn.scalar("SELECT CAST(BEGIN_TIME AS CHAR) FROM performance_schema.clone_status") or "")
+    began = "SELECT CAST(BEGIN_TIME AS CHAR) FROM performance_schema.clone_status WHERE DESTINATION = 'LOCAL INSTANCE'"
+    return str(conn.scalar(began) or "")
 
 
 def is_cloning(conn: Connection) -> bool:

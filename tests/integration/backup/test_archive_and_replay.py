@@ -13,6 +13,8 @@ from raftctl.backup.catalog import Base, Copy
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql.connection import variables
+from raftctl.mysql.observe.running_facts import completed_clone
+from raftctl.mysql.replication.clone import clone_progress, last_clone
 from tests.support.backups import BackedUp, silent
 from tests.support.mysql_members import allow_writes, executed, start_members
 from tests.support.waiting import wait_until
@@ -57,13 +59,15 @@ def test_every_kind_of_transaction_is_replayed_up_to_the_mistake(one, distributi
     one.sql(*insert(1), "CREATE TABLE t.big (id INT PRIMARY KEY, b LONGBLOB)")
     one.sql("XA START 'x'", *insert(2), "XA END 'x'", "XA PREPARE 'x'")
     one.back_up()
+    with one.member.admin() as conn:
+        assert (completed_clone(conn), last_clone(conn), clone_progress(conn)) == ("", "", None), "it is no rebuild"
     one.sql("XA COMMIT 'x'", "CREATE USER later", "GRANT SELECT ON t.* TO later", "FLUSH BINARY LOGS", *insert(3))
     one.sql("INSERT INTO t.big VALUES (1, REPEAT('x', 17 << 20))", "CREATE TABLE t.made SELECT * FROM t.t")
     one.archive()
     one.sql("SET binlog_transaction_compression = ON", *insert(4), "SET GLOBAL binlog_checksum = NONE", *insert(5))
     one.sql(*(["SET gtid_next = 'AUTOMATIC:tag'"] if distribution.version >= (8, 3) else []), *insert(6))
     wanted, moment = one.ask().executed, time.time()
-    mistake = one.sql("DROP TABLE t.t")
+    mistake = one.sql("SET original_commit_timestamp = 1000000", "DROP TABLE t.t")  # as mysqlbinlog writes it
     one.archive()
 
     def read(conn):
@@ -187,6 +191,17 @@ def test_no_copy_counts_as_restored_unless_it_is_whole(one, tmp_path):
         file.seek(100)
         file.write(b"damage")
     assert refusal(route) == "repository"
+
+
+def test_clone_ends_when_the_cluster_needs_the_member(one, tmp_path, monkeypatch):
+    one.archive()
+    one.sql("SET GLOBAL clone_max_data_bandwidth = 1")
+    order = one.ask()
+    monkeypatch.setattr(one, "ask", lambda: replace(order, may_copy=not list(tmp_path.glob("work/*/data/ibdata1"))))
+    assert reason_of(one.back_up) == "interrupted"
+    with one.member.root() as conn:
+        assert conn.scalar("SELECT STATE FROM performance_schema.clone_status") == "Failed"
+    assert not list((tmp_path / "work").iterdir())
 
 
 def test_damaged_binary_log_is_not_archived(one):

@@ -47,6 +47,9 @@ def test_failures_are_told_apart(repository, tmp_path):
     assert reason_of(other(password=Secret("wrong")).catalog) == "wrong-password"
     assert reason_of(other(repository=Secret(str(tmp_path / "unmounted"))).put, ONE) == "no-repository"
     assert not (tmp_path / "unmounted").exists()
+    assert repository.catalog().is_whole
+    (tmp_path / "repository/snapshots" / ("1" * 64)).write_bytes(bytes(100))
+    assert not repository.catalog().is_whole
     os.mkfifo(tmp_path / "repository/snapshots" / ("0" * 64))
     repository.restic.stall_seconds = 2.0
     assert reason_of(repository.catalog) == "stalled"

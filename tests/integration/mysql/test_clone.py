@@ -99,7 +99,8 @@ def test_a_crash_after_a_clone_brings_back_no_page_of_the_old_data(mysqld_factor
 def test_a_copy_inside_the_data_directory_survives_crash_recovery_and_clone(mysqld_factory, writers, tmp_path):
     donor, recipient = start_members(mysqld_factory, "db1", "db2")
     writers.write(donor, 1).result()
-    wait_until(lambda: values(recipient) == [1], what="db2 has a table")
+    wait_until(lambda: executed(recipient) == executed(donor), what="db2 has a table")
+    assert values(recipient) == [1]
     with recipient.admin() as conn:
         files = server_files(conn, timeout=DEADLINE_S)
     recipient.server.kill()

@@ -64,6 +64,7 @@ def test_base_backup_moves_on_after_a_failure_and_runs_once_at_a_time():
 
 def test_primary_is_copied_only_while_no_replica_can_be_and_none_needs_a_donor():
     assert who(Duty.BASE, db2=None, db3=None) == ["db1"]
+    assert who(Duty.BASE, db1={"mysql": primary_mysqld(clients=0)}, db2=None, db3=None) == []
     rebuilding = {"mysql": replace(DB3, state=MySQLState.REBUILDING)}
     assert [orders(db2=None, db3=db3)["db1"].may_copy for db3 in (None, rebuilding, {})] == [True, False, False]
 
@@ -93,6 +94,7 @@ def test_transactions_are_lost_only_if_every_member_lacks_them():
         return job(archive=JobStatus(error="no", lacks=gtids(last)))
 
     assert not orders(db1=lacking(9), db3=lacking(9))["db1"].lost
+    assert not orders(db1=lacking(9), db2=None, db3=lacking(9))["db1"].lost
     assert orders(db1=lacking(9), db2=lacking(4), db3=lacking(9))["db1"].lost == gtids(4)
 
 

@@ -154,6 +154,30 @@ def test_after_an_accepted_loss_equal_gtids_prove_nothing(life, loss):
     assert (new.parent, life.catalog.summary(new.history).needs_base) == ("", True)
 
 
+def test_after_an_accepted_loss_what_survived_is_inherited(life):
+    forced = replace(order(12, epoch=2, branch="forced"), survived={1: gtids(2), 2: gtids(8)})
+    new = life.put(life.catalog.history_for(forced, life.now))
+    assert (life.replayed(new.history, 8), life.replayed(new.history, 9)) == (life.rows[:8], None)
+
+
+def test_tail_that_an_old_primary_uploads_late_is_left_behind(life):
+    life.put(Segment(history=life.name, name="new", before=gtids(10), epoch=2, to=life.now))
+    life.write(2)
+    assert life.catalog.history_for(order(10, epoch=2), life.now).gtids == gtids(10)
+
+
+def test_history_that_two_members_began_has_no_gap(life):
+    life.put(replace(life.history, gtids=gtids(5)))
+    assert not life.catalog.summary(life.name).has_gap
+
+
+def test_nothing_expires_while_a_snapshot_is_unreadable(life):
+    life.back_up()
+    life.write(seconds=30 * DAY)
+    catalogs = (Catalog(life.catalog.stored, is_whole=is_whole) for is_whole in (True, False))
+    assert [len(one.expired(life.name, now=life.now, keep_seconds=DAY)) for one in catalogs] == [2, 0]
+
+
 @pytest.mark.parametrize("other", [{"cluster_id": "two"}, {"founded": 2}])
 def test_new_cluster_leaves_the_backups_of_an_earlier_one_alone_unless_it_has_its_data(life, other):
     with pytest.raises(ForeignRepository):
