@@ -14,6 +14,7 @@ from raftctl.bootstrap.checks import backup_checks as checks
 from raftctl.bootstrap.checks.backup_facts import BackupFacts, HostRestic, gather, identity_on, installed_settings
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, warning
 from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts
+from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.waiting import on_all
 from raftctl.cluster.backups import Lineage
 from raftctl.cluster.gtid import GTIDSet
@@ -41,7 +42,9 @@ class BackupSurvey:
         self._cluster, self._servers, self._is_formed = cluster, servers, is_formed
         self._wanted = {host.name: one for host in cluster.hosts if (one := settings_for(cluster, host))}
         hosts = [cluster.host(name) for name in self._wanted if name in servers]
-        self._is_in_use = is_formed and True in ask_hosts(hosts, self._has_settings, SCRIPT_SECONDS).values()
+        has_them = list(ask_hosts(hosts, self._has_settings, SCRIPT_SECONDS).values())
+        # One host may have lost its file, or have got new settings early from `member add`.
+        self._is_in_use = is_formed and has_them.count(True) >= max(has_them.count(False), 1)
         self._seconds = REPAIR_SECONDS if repairs and self._is_in_use else ANSWER_SECONDS
         self._answers = ask_hosts(hosts, self._gather, self._seconds + 5 * SCRIPT_SECONDS)
         self._facts = {name: one for name, one in self._answers.items() if not isinstance(one, str)}
@@ -121,7 +124,7 @@ class BackupSurvey:
             on_all(partial(self._require_visible, restic.identity(), first.name), others)
         except RaftctlError as error:
             if not self._is_in_use:
-                raise
+                raise PreflightError([failure(first.name, "repository", str(error), error.hint)]) from None
             warnings.append(warning(self._cluster.name, "repository", str(error), error.hint))
 
     def _require_visible(self, identity: str, creator: str, host: InventoryHost) -> None:

@@ -215,7 +215,7 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
                 hint="omit the flags to start it as it was, "
                 f"or run `raftctl sandbox down {shlex.quote(str(directory))} --purge`",
             )
-        changed = msgspec.structs.replace(existing, settings=existing.settings | shape.settings)
+        changed = msgspec.structs.replace(existing, settings=existing.settings | layouts.of_backups(shape.settings))
         if changed != existing:
             _check_settings(directory, changed)
             layouts.save(directory, changed)

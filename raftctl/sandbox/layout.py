@@ -56,8 +56,12 @@ class Shape(msgspec.Struct, frozen=True):
 
     def lasting(self) -> Shape:
         """Return what cannot change later. It names the engine: `--engine semi-sync` changes nothing."""
-        settings = {key: value for key, value in self.settings.items() if not key.startswith("backup.")}
+        settings = {key: value for key, value in self.settings.items() if key not in of_backups(self.settings)}
         return msgspec.structs.replace(self, settings={"engine": DEFAULT_ENGINE.value} | settings)
+
+
+def of_backups(settings: Mapping[str, str]) -> dict[str, str]:
+    return {key: value for key, value in settings.items() if key.startswith("backup.")}
 
 
 def with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:

@@ -9,7 +9,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.backup.restic import RepositoryError
 from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS
 from raftctl.bootstrap.run import TIMEOUT_SECONDS
 from raftctl.bootstrap.set_up import PreflightError
@@ -67,7 +66,7 @@ def bring_up(
             return sandbox
         try:
             report = bootstrap(cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS)
-        except (PreflightError, RepositoryError):
+        except PreflightError:
             if before is not None:  # no host has got the new settings
                 save(sandbox.directory, before)
                 open_sandbox(directory).write_inventory()

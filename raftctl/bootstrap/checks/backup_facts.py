@@ -6,9 +6,10 @@ import contextlib
 import dataclasses
 import json
 import os
+import re
 import subprocess
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -28,21 +29,31 @@ from raftctl.member_files.layout import HostLayout
 # A job gets its environment from systemd. With that of a login, such as an SSH agent, a check could pass in vain.
 _UNIT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-_RUN: Final = """import json, os, pwd, subprocess, sys
+# Later versions of restic retry for 15 minutes, even with wrong keys or without a bucket. Three attempts are an answer.
+_RUN: Final = """import json, os, pwd, select, subprocess, sys, time
 order = json.load(sys.stdin)
 variables = dict({"HOME": pwd.getpwuid(os.geteuid()).pw_dir}, **order["variables"])
-try:
-    child = subprocess.Popen(
-        sys.argv[1:], env={name.encode(): value.encode() for name, value in variables.items()}, cwd="/",
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True)
-    texts, status = child.communicate(timeout=order["seconds"]), child.returncode
-except OSError as error:
-    texts, status = (b"", error.strerror.encode()), 127
-except subprocess.TimeoutExpired:
+child = subprocess.Popen(
+    ["/usr/bin/env"] + sys.argv[1:], env={name.encode(): value.encode() for name, value in variables.items()}, cwd="/",
+    stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True)
+texts, end = {child.stdout: b"", child.stderr: b""}, time.monotonic() + order["seconds"]
+pipes, status = list(texts), None
+while status is None and time.monotonic() < end:
+    ended, ready = child.poll(), select.select(pipes, [], [], 0.02)[0]
+    for pipe in ready:
+        data = os.read(pipe.fileno(), 1 << 20)
+        texts[pipe] += data
+        if not data:
+            pipes.remove(pipe)
+    if not ready:
+        status = ended
+    if texts[child.stderr].count(b"Stat(<config/>) returned error") >= 3:
+        status = 1
+if child.poll() is None:
     os.killpg(child.pid, 9)
-    texts, status = child.communicate(timeout=5), None
-print(json.dumps([status] + [text.decode(errors="replace") for text in texts]))
+print(json.dumps([status] + [texts[pipe].decode(errors="replace") for pipe in (child.stdout, child.stderr)]))
 """
+_RETRY: Final = re.compile(r"Stat\(<config/>\) returned error, retrying after \S+")
 
 # If the directory does not exist yet, its parent counts. A second argument is a data directory: act as its owner.
 _DIRECTORY: Final = """import glob, json, os, pwd, subprocess, sys
@@ -65,6 +76,12 @@ for datadir in sys.argv[2:]:
 answer["is_usable"] = os.path.isdir(found) and os.access(found, os.X_OK | (os.W_OK if found == path else 0))
 print(json.dumps(answer))
 """
+
+
+class _Ended(NamedTuple):
+    status: int | None  # None: it took too long
+    output: str
+    errors: str
 
 
 class Directory(msgspec.Struct, frozen=True, kw_only=True):
@@ -124,6 +141,7 @@ class HostRestic(Restic):
         status, output, errors = _run(self._host, argv, {n: v.reveal() for n, v in secrets.items()}, self.stall_seconds)
         if status != 0:
             stalled = f"restic has not finished within {self.stall_seconds:g} s" if status is None else ""
+            errors = _RETRY.sub("unable to open config file:", errors)  # as it would say in the end
             raise self.failure(what, errors, status=status, stalled=stalled)
         return output.encode()
 
@@ -133,14 +151,11 @@ class HostRestic(Restic):
         return repository.catalog()
 
 
-def _run(
-    host: InventoryHost, argv: list[str], variables: dict[str, str], seconds: float
-) -> tuple[int | None, str, str]:
-    """Return exit status, output and errors. There is no status after `seconds`. Raises HostError."""
+def _run(host: InventoryHost, argv: list[str], variables: dict[str, str], seconds: float) -> _Ended:
+    """Run a program for at most `seconds`. `variables` travel on standard input. Raises HostError."""
     own = {name: value for name, value in os.environ.items() if host.services and INHERITED.fullmatch(name)}
     order = json.dumps({"variables": {"PATH": _UNIT_PATH} | own | variables, "seconds": seconds}).encode()
-    kind = tuple[int | None, str, str]
-    return run_python(reach(host), _RUN, argv, kind, data=order, timeout=seconds + SCRIPT_SECONDS)
+    return run_python(reach(host), _RUN, argv, _Ended, data=order, timeout=seconds + SCRIPT_SECONDS)
 
 
 def installed_settings(host: InventoryHost) -> BackupSettings | None:
@@ -155,7 +170,7 @@ def gather(host: InventoryHost, settings: BackupSettings, datadir: str, seconds:
     """`seconds`: how long the repository may take. Its errors are part of the result; others raise HostError."""
     machine, repository = reach(host), settings.repository.reveal()
     programs = [settings.restic, "version"], ["tar", "--version"]
-    restic, tar = (_run(host, argv, {}, SCRIPT_SECONDS)[1] for argv in programs)
+    restic, tar = (_run(host, argv, {}, SCRIPT_SECONDS).output for argv in programs)
     found = BackupFacts(settings=settings, restic=restic_version(restic), has_gnu_tar="GNU tar" in tar)
     if datadir:
         found.work_dir = run_python(machine, _DIRECTORY, [settings.work_dir, datadir], Directory)
@@ -177,4 +192,6 @@ def identity_on(host: InventoryHost, settings: BackupSettings, seconds: float) -
     except RepositoryError as error:
         if error.reason == "no-repository":
             return ""
+        if error.reason != "wrong-password":
+            error.hint = "check that root reaches it from this host, with the keys in backup.env_file or in ~/.ssh"
         raise

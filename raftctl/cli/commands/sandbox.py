@@ -116,7 +116,7 @@ def up(
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
     from raftctl.sandbox.dba_files import read_argument
-    from raftctl.sandbox.layout import BASE_IMAGE, Shape, with_absolute_paths
+    from raftctl.sandbox.layout import BASE_IMAGE, Shape, of_backups, with_absolute_paths
     from raftctl.sandbox.up import bring_up
 
     if driver is Driver.DOCKER and network is Network.NETNS:
@@ -126,7 +126,7 @@ def up(
     if driver is Driver.LOCAL and base_image is not None:
         raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
     values = with_absolute_paths(parse_settings(settings or ()))
-    backup = {key: values.pop(key) for key in list(values) if key.startswith("backup.")}
+    backup = {key: values.pop(key) for key in of_backups(values)}
     shape = Shape(
         nodes=3 if nodes is None else nodes,
         witnesses=witnesses,

@@ -105,6 +105,15 @@ def test_a_repository_that_is_down_stops_only_new_settings(two, fault, monkeypat
     assert "s3cret" not in str(survey.findings("id"))
 
 
+def test_a_new_member_must_open_the_repository_that_the_members_open(two):
+    two.create()
+    two.install()
+    survey = two.survey()
+    assert problems(survey.for_newcomer("db2", "id")) == set()
+    survey._facts["db2"].identity = ""
+    assert problems(survey.for_newcomer("db2", "id")) == {"fail repository"}
+
+
 def test_the_backups_of_an_earlier_cluster_are_named_and_not_touched(two):
     two.create()
     stored = Repository(settings_for(two.cluster(), None), two.directory)

@@ -53,3 +53,5 @@ def s3_server(directory: Path, address: str) -> Iterator[dict[str, str]]:
             yield {"repository": f"s3:http://{address}:{ports['s3.port']}/backups", "env_file": str(directory / "keys")}
         finally:
             process.kill()
+            for name, port in ports.items():  # no option moves these
+                Path(f"/tmp/seaweedfs-{name.partition('.')[0]}-grpc-{port}.sock").unlink(missing_ok=True)
