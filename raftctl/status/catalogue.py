@@ -602,7 +602,7 @@ class IssueCode(enum.StrEnum):
         meaning="the repository has the backups of an earlier cluster of this name, so this cluster has made none for "
         "10 minutes",
         topics=(Topic.BACKUP,),
-        advice="to replace this cluster's data with those backups, run `raftctl restore --latest`. To keep its data, "
+        advice="to replace this cluster's data with those backups, see `raftctl restore --help`. To keep its data, "
         "choose another backup.repository",
         begun="no backups: the repository is that of an earlier cluster",
     )

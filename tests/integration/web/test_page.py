@@ -13,6 +13,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import HistoryEntry, Pause
 from raftctl.planner.explanation import Explanation
+from tests.support.builders.backup_reports import HOUR, NOW, with_backups
 from tests.support.builders.fake_controllers import fake_cluster, make_credentials
 from tests.support.builders.member_facts import healthy, replace, with_mysql, with_mysql_state, with_state
 from tests.support.program import run_program
@@ -76,7 +77,7 @@ def full_of_markup(orders):
     mysql = answers["db2"].report.mysql
     seen = replace(mysql.observation, readers=(Reader(1, MARKUP, MARKUP),))
     answers["db2"] = with_mysql(answers["db2"], replace(mysql, observation=seen), note=MARKUP)
-    serve(orders, answers, text=MARKUP)
+    serve(orders, with_backups(answers), text=MARKUP)
     with start_web(orders.inventory) as web:
         yield web
 
@@ -95,6 +96,12 @@ def test_text_from_servers_and_users_stays_text(browser, full_of_markup):
     assert "\\u202e" in browser.all("#problems")[0]
     assert (browser.all("img, #injected"), browser.evaluate("window.ran"), browser.errors) == ([], None, [])
     assert {text.split()[1] for text in browser.all(".command")} == {"logs", "resume"}
+
+
+def test_the_last_backup_is_in_the_browsers_time(browser, full_of_markup):
+    open_all(browser, full_of_markup)
+    (shown,) = browser.all('[data-figure="Last backup"] b')
+    assert shown[-8:] == browser.evaluate(f"new Date({1000 * (NOW - HOUR)}).toTimeString()")[:8]
 
 
 def test_backticks_in_a_prediction_mark_code_that_is_still_text(browser, orders):
