@@ -18,7 +18,7 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication.clone import AfterClone, clone_from, clone_progress, is_cloning, was_refused
 from raftctl.secret import Secret
 from tests.support.as_root import UNLOGGED
-from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, follow, start_members, values
+from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, executed, follow, start_members, values
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until
 
