@@ -1,4 +1,4 @@
-"""Break each rule of Raft, and rules R15 to R18, on purpose: the simulation or a test must notice.
+"""Break each rule of Raft, and rules R15 to R19, on purpose: the simulation or a test must notice.
 
 `python -m tests.simulation.mutants [NAME...]` copies the package, breaks one rule at a time and prints who noticed: the
 first test that fails, or else the first seed of RAFT_SEEDS (a range). For the mutants in NAME, it always tries both.
@@ -388,6 +388,21 @@ MUTANTS += [
         "= min(self._since",
         PROGRESS,
     ),
+]
+CATALOG, RESTORES = "backup/catalog.py", "tests/unit/backup/test_catalog.py"
+DUTIES, KEPT = "planner/backup_duties.py", "tests/unit/backup/test_backup_duties.py"
+MUTANTS += [
+    Mutant(
+        "R19: archive an unacknowledged tail", DUTIES, "return executed & GTIDSet", "return executed or GTIDSet", KEPT
+    ),
+    Mutant("R19: copy a replica with errant writes", DUTIES, "report.errant or ", "", KEPT),
+    Mutant("R19: replay what a restore gave up", CATALOG, "one.gtids & start.gtids", "one.gtids", RESTORES),
+    Mutant("R19: begin with a backup that was given up", CATALOG, " if base.gtids <= start.gtids]", "]", RESTORES),
+    Mutant("R19: replay across a gap", CATALOG, "None if missing else Route", "Route", RESTORES),
+    Mutant(
+        "R19: expire the base of the oldest promise", CATALOG, "base.at >= anchor.at", "base.at > anchor.at", RESTORES
+    ),
+    Mutant("R19: expire what a history inherits", CATALOG, "yield inherited.base", "pass", RESTORES),
 ]
 POWER_CUT = (
     "tests/integration/raft/test_raft_power_cut.py"  # only as root; no other test notices a log that is not synced
