@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -115,3 +116,40 @@ def test_gap_is_reported_and_a_base_backup_follows(stage, tmp_path):
     stage.wait_healthy()
     listed = json.loads(stage.raftctl("backup", "list", "-o", "json").stdout)
     assert (len(listed["backups"]), len(listed["windows"])) == (2, 2)
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_killed_base_backup_leaves_no_clone_and_no_copy(stage):
+    primary = stage.healthy_primary()
+    host = next(host for host in stage.cluster.inventory.hosts if host.name != primary)
+    work = Path(settings_for(stage.cluster.inventory, host).work_dir)
+    with root_at(host.mysql_socket) as conn, ThreadPoolExecutor(1) as thread:
+        conn.execute("SET GLOBAL clone_max_data_bandwidth = 1")
+        command = thread.submit(stage.raftctl, "backup", "create", "--on", host.name)
+        wait_until(lambda: list(work.glob("*/data/ibdata1")), what="the CLONE runs", timeout=90)
+        lock = Path(host.directory, "state/backup/base.lock").stat()
+        place = f"{os.major(lock.st_dev):02x}:{os.minor(lock.st_dev):02x}:{lock.st_ino}"
+        (holder,) = (line.split()[4] for line in Path("/proc/locks").read_text().splitlines() if place in line.split())
+        os.kill(int(holder), signal.SIGKILL)
+        assert command.result().returncode == 1
+        wait_until(lambda: not list(work.iterdir()), what="the copy is gone", timeout=90)
+        assert conn.scalar("SELECT STATE FROM performance_schema.clone_status") == "Failed"
+        conn.execute("SET GLOBAL clone_max_data_bandwidth = DEFAULT")
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_after_a_forced_membership_the_archive_goes_on_from_what_survived(stage, tmp_path):
+    lost = stage.healthy_primary()
+    other, survivor = (name for name in stage.sandbox.layout.names if name != lost)
+    before, _ = wait_until_restorable(stage, tmp_path)
+    for name in (other, lost):
+        stage.sandbox.kill(name, Target.HOST)
+    done = stage.raftctl("force-members", survivor, "--confirm", stage.cluster.name)
+    assert done.returncode == 0, done.stderr
+    with stage.writing():
+        pass
+    catalog, windows = wait_until_restorable(stage, tmp_path)
+    assert (catalog.current().parent, windows[0].first) == (before.current().history, catalog.current().began)
+    for name in (other, lost):
+        stage.sandbox.start(name, Target.HOST)
+    stage.wait_healthy()

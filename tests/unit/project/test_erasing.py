@@ -21,6 +21,8 @@ NO_DATA = {
     ("mysql/connection/version.py", "RESET"),  # only names the statement for `reset_binary_logs`
     ("mysql/group/plugin.py", "CHANGE"),  # the account of the recovery channel
     ("mysql/replication/existing_setup.py", "DELETE"),  # the row of a plugin that raftctl has just installed
+    ("mysql/copies.py", "TRUNCATE"),  # the member's replication channels, on a backup's copy
+    ("mysql/copies.py", "CHANGE"),  # a new channel, on a restored copy
     ("mysql/binlog/reader.py", "os.ftruncate"),  # for `erasing.cut`
     ("mysql/binlog/unacknowledged.py", "(datadir / 'auto.cnf').unlink"),
 }
