@@ -24,7 +24,7 @@ _REASONS: Final = {
     "already locked": ("locked", "try again when its maintenance has ended"),
     "unable to open config file.*(does not exist|no such file)": (
         "no-repository",
-        "check backup.repository; `raftctl bootstrap` creates a new one",
+        "check backup.repository and its mount; see `raftctl doctor`",
     ),
 }
 _OTHERWISE: Final = "repository", "check that the repository can be reached and has room; `restic check` finds damage"

@@ -25,6 +25,7 @@ def launch(name: str, argv: Sequence[str], with_systemd: bool) -> None:
     if not with_systemd:
         try:
             job = subprocess.Popen(argv, stdin=subprocess.DEVNULL, start_new_session=True)
+            os.setpriority(os.PRIO_PROCESS, job.pid, max(os.getpriority(os.PRIO_PROCESS, 0), 0))
         except OSError as error:
             raise HostError(f"cannot run {argv[0]}: {error.strerror}") from None
         threading.Thread(target=job.wait, daemon=True, name=name).start()
