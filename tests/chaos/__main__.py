@@ -36,6 +36,7 @@ def main() -> int:
         "--dba", type=habits, default="all", metavar="HABIT,...", help=f"none, or some of: {', '.join(Habit)} [all]"
     )
     parser.add_argument("--vip", action="store_true", help="adds clients at a VIP, and controllers that stay dead")
+    parser.add_argument("--backups", action="store_true", help="adds backups, their faults, and restores at the end")
     disks = parser.add_mutually_exclusive_group()
     disks.add_argument("--no-disks", action="store_true", help="where no file system on a loop device can be mounted")
     disks.add_argument("--power-cuts", action="store_true", help="hosts lose what they have not synced; adds blackouts")
@@ -51,6 +52,7 @@ def main() -> int:
         power_cuts=options.power_cuts,
         habits=options.dba,
         vip=options.vip,
+        backups=options.backups,
     )
     directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-"))
     directory.mkdir(parents=True, exist_ok=True)

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import ClassVar, Final
 
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly, StatementTimeout
@@ -75,6 +76,7 @@ class Client(threading.Thread):
         self._number = number * NUMBERS_PER_CLIENT
         self._conn: Connection | None = None
         self._may_be_done = False
+        self._gtid = ""
         self._ending = threading.Event()
         self.slowness = 1.0  # a factor for its pauses
         self.acknowledged = 0
@@ -127,7 +129,7 @@ class Client(threading.Thread):
     def _attempt(self) -> None:
         assert self._conn is not None
         self._number += 1
-        self._may_be_done = False
+        self._may_be_done, self._gtid = False, ""
         member, began, key, saw, error = self._member, time.monotonic(), 0, 0, ""
         outcome, waited = Outcome.OK, False
         try:
@@ -151,6 +153,7 @@ class Client(threading.Thread):
             saw=saw,
             error=error,
             waited=waited,
+            gtid=self._gtid,
         )
         self._journal.write(operation)
         if outcome is Outcome.OK:
@@ -179,6 +182,19 @@ class RootJob(Appender):
 
     title = "root-job"
     stuck_pause = 0.07
+
+
+class Marker(Appender):
+    """Learns the GTID of its write whenever the server commits nothing else meanwhile."""
+
+    title = "marker"
+
+    def perform(self, conn: Connection, number: int) -> tuple[int, int]:
+        before = GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed"))
+        super().perform(conn, number)
+        new = GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed")) - before
+        self._gtid = str(new) if new.count() == 1 else ""
+        return 0, 0
 
 
 class Teller(Client):

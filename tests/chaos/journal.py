@@ -35,7 +35,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An attempt of a client. `number` is unique in the run.
 
     `saw`: what was read. For CHANGE it is the old value of the register `key`, for TOTAL the sum.
-    `waited`: the `error` is a timeout, or a conflict with the locks of another client."""
+    `waited`: the `error` is a timeout, or a conflict with the locks of another client.
+    `gtid`: its transaction, if the client could tell."""
 
     client: str
     work: Work
@@ -48,6 +49,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     saw: int = 0
     error: str = ""
     waited: bool = False
+    gtid: str = ""
 
 
 class Happened(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -19,6 +19,7 @@ from raftctl.mysql.connection.client import connect
 from raftctl.operations.newcomer import retire
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
+from tests.chaos import backups
 from tests.chaos.checker import Lapse
 from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Happened, Journal
 from tests.chaos.outcome import describe
@@ -65,6 +66,7 @@ class Nemesis:
         self._by_hand = Settings(stage, journal, has_outsider, power_cuts=power_cuts)
         self._power_cuts = power_cuts
         self.power = Power(stage)
+        self.backups = backups.Faults(stage, journal.directory)
         self._bad_disks: set[str] = set()
         self._disk_faults = contextlib.ExitStack()
 
@@ -308,6 +310,7 @@ class Nemesis:
     def heal(self) -> None:
         """Undo all faults."""
         self._journal.note("heal")
+        self.backups.mend()
         self._mend_disks()
         self._sandbox.heal()
         _at_once([partial(self._restart_controller, name) for name in self._names])
@@ -357,6 +360,9 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.SETTINGS: Nemesis._settings,
     Kind.BLACKOUT: Nemesis._blackout,
     Kind.POWER_CYCLE: Nemesis._power_cycle,
+    Kind.KILL_JOB: lambda nemesis, fault, _: nemesis.backups.kill_job(fault.draw),
+    Kind.REPOSITORY_AWAY: lambda nemesis, *_: nemesis.backups.take_away(),
+    Kind.REPOSITORY_HANGS: lambda nemesis, *_: nemesis.backups.hang(),
 }
 
 

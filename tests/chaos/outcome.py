@@ -43,10 +43,11 @@ def wait(probe: Callable[[], str], timeout: float) -> str:
     return ""
 
 
-def ill(stage: Stage) -> str:
+def ill(stage: Stage, *, with_backups: bool = False) -> str:
     """Return why the cluster is not healthy, or ""."""
     status = stage.status()
-    return "" if status.health == "ok" and not status.paused else describe(status)
+    is_excused = status.issues and not status.availability_issues and not with_backups
+    return "" if (status.health == "ok" or is_excused) and not status.paused else describe(status)
 
 
 def describe(status: ClusterStatus) -> str:
@@ -78,12 +79,16 @@ def unequal(stage: Stage) -> str:
 def different_rows(stage: Stage) -> list[str]:
     """Compare all tables of the members, which have the same transactions. Raises RaftctlError."""
     names = data_members(stage)
-    return check_tables({name: _tables(stage, name) for name in names}, stage.status().primary or names[0])
+    return check_tables({name: tables(stage, name) for name in names}, stage.status().primary or names[0])
 
 
-def _tables(stage: Stage, member: str) -> Tables:
+def tables(stage: Stage, member: str) -> Tables:
     with _reading(stage, member) as conn:
-        return {str(name): _rows(conn, f"SELECT * FROM `{name}`") for (name,) in _rows(conn, "SHOW TABLES")}
+        return tables_of(conn)
+
+
+def tables_of(conn: Connection) -> Tables:
+    return {str(name): _rows(conn, f"SELECT * FROM `{name}`") for (name,) in _rows(conn, "SHOW TABLES")}
 
 
 def sighting(stage: Stage, member: str, *, since: float) -> Sighting:
@@ -131,13 +136,17 @@ def contents(stage: Stage) -> Contents:
         raise RaftctlError("there is no primary to read from")
     with connect(endpoint, connect_timeout=10.0, timeout=60.0) as conn:
         conn.execute(f"USE `{stage.database}`")
-        return Contents(
-            appended=[row[0] for row in _rows(conn, "SELECT number FROM appended")],
-            ledger=[(a, b, c, d) for a, b, c, d in _rows(conn, "SELECT number, payer, payee, amount FROM ledger")],
-            balances={account: int(balance) for account, balance in _rows(conn, "SELECT id, balance FROM accounts")},
-            registers={key: value for key, value in _rows(conn, "SELECT id, value FROM registers")},  # noqa: C416
-            prepared=[row[0] for row in _rows(conn, "SELECT number FROM prepared")],
-        )
+        return contents_of(conn)
+
+
+def contents_of(conn: Connection) -> Contents:
+    return Contents(
+        appended=[row[0] for row in _rows(conn, "SELECT number FROM appended")],
+        ledger=[(a, b, c, d) for a, b, c, d in _rows(conn, "SELECT number, payer, payee, amount FROM ledger")],
+        balances={account: int(balance) for account, balance in _rows(conn, "SELECT id, balance FROM accounts")},
+        registers={key: value for key, value in _rows(conn, "SELECT id, value FROM registers")},  # noqa: C416
+        prepared=[row[0] for row in _rows(conn, "SELECT number FROM prepared")],
+    )
 
 
 def _rows(conn: Connection, statement: str) -> list[tuple[int, ...]]:
@@ -173,8 +182,10 @@ def periods(history: Sequence[HistoryEntry], *, wall_ahead: float) -> list[Prima
     ]
 
 
-def crashes(directory: Path, names: Sequence[str]) -> list[str]:
-    """Return processes that ended by themselves, and the errors that ended them from the controllers' logs."""
+def crashes(directory: Path, names: Sequence[str], *, has_jobs: bool = False) -> list[str]:
+    """Return processes that ended by themselves, and the errors that ended them from the controllers' logs.
+
+    `has_jobs`: backup jobs write to those logs too, and may end with an error."""
     found = []
     for name in names:
         log = directory / name / "log"
@@ -183,7 +194,8 @@ def crashes(directory: Path, names: Sequence[str]) -> list[str]:
             if match and int(match[3]) not in _EXPECTED[match[2]]:
                 found.append(f"{name}: {line}")
         text = (log / "controller.log").read_text(errors="replace")
-        found += [f"{name}: in controller.log: {complaint}" for complaint in _COMPLAINT.findall(text)]
+        complaints = (one for one in _COMPLAINT.findall(text) if not (has_jobs and one.startswith("error: ")))
+        found += [f"{name}: in controller.log: {complaint}" for complaint in complaints]
     return found
 
 

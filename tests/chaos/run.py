@@ -19,8 +19,8 @@ import msgspec
 
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
-from tests.chaos import address, checker, claims, event, habits, outcome, timeline
-from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Client, RootJob, Teller
+from tests.chaos import address, backups, checker, claims, event, habits, outcome, timeline
+from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Client, Marker, RootJob, Teller
 from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
 from tests.chaos.nemesis import Nemesis, sleep
@@ -57,6 +57,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     pause: float = 0.03
     habits: tuple[Habit, ...] = tuple(Habit)
     vip: bool = False  # some clients know only a VIP, and controllers stay dead for long
+    backups: bool = False  # they have faults too, and the run ends with restores
 
     @property
     def is_group(self) -> bool:
@@ -74,6 +75,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         words += [] if self.disks else ["--no-disks"]
         words += ["--power-cuts"] if self.power_cuts else []
         words += ["--vip"] if self.vip else []
+        words += ["--backups"] if self.backups else []
         words += [] if self.habits == tuple(Habit) else [f"--dba {','.join(self.habits) or 'none'}"]
         return f"python -m tests.chaos {' '.join(words)}"
 
@@ -94,10 +96,11 @@ class Run:
         """Start a cluster, cause faults, check the result and remove the cluster."""
         plan = self._plan
         self._say(f"a cluster of {plan.nodes} data members and {plan.witnesses} witnesses")
+        settings = (*(backups.prepare(self._directory) if plan.backups else ()), *plan.settings)
         with contextlib.ExitStack() as stack:
             made = stack.enter_context(
                 start_stage(
-                    nodes=plan.nodes, witnesses=plan.witnesses, settings=plan.settings, disks=plan.disks, vip=plan.vip
+                    nodes=plan.nodes, witnesses=plan.witnesses, settings=settings, disks=plan.disks, vip=plan.vip
                 )
             )
             stack.callback(_keep_logs, made, self._directory)
@@ -135,11 +138,16 @@ class _Course:
         self._sightings: list[checker.Sighting] = []
         self._ticks: list[checker.Ticks] = []
         self._rounds = 0
+        self._restores: backups.Restores | None = None
 
     def run(self) -> Result:
         _prepare(self._made)
         if Habit.EVENT in self._plan.habits:
             event.create(self._desk)
+        if self._plan.backups:
+            self._restores = backups.Restores(
+                self._made, self._journal, seed=self._plan.seed, wall_ahead=self._wall_ahead
+            )
         violations: list[str] = []
         contents: checker.Final | None = None
         try:
@@ -152,7 +160,7 @@ class _Course:
             outcome.snapshot(self._made, self._directory / "stuck.json")
         except Exception:  # noqa: BLE001 (what has happened so far must still be judged and told)
             violations.append(f"the run cannot go on: {traceback.format_exc()}")
-        return self._result(violations, contents)
+        return self._result(violations + self._restored(has_recovered=not violations), contents)
 
     # --- breaking --------------------------------------------------------------------------------------
 
@@ -165,6 +173,7 @@ class _Course:
             habits=self._plan.possible_habits,
             power_cuts=self._plan.power_cuts,
             vip=self._plan.vip,
+            backups=self._plan.backups,
         )
         try:
             for plan in rounds:
@@ -287,6 +296,12 @@ class _Course:
             outcome.snapshot(made, self._directory / "unequal.json")
         return complaints
 
+    def _restored(self, *, has_recovered: bool) -> list[str]:
+        try:
+            return self._restores.check(has_recovered=has_recovered) if self._restores else []
+        except Exception:  # noqa: BLE001 (the rest must still be judged and told)
+            return [f"the restores cannot be judged: {traceback.format_exc()}"]
+
     def _result(self, violations: list[str], contents: checker.Final | None) -> Result:
         made, directory = self._made, self._directory
         self._historian.look()
@@ -301,14 +316,14 @@ class _Course:
         violations += [text for seen in self._sightings for text in checker.check_sighting(seen, operations)]
         violations += [text for ticks in self._ticks for text in checker.check_events(ticks)]
         violations += [text for spell in self._trials.spells for text in address.check_spell(spell, operations)]
-        violations += outcome.crashes(made.sandbox.directory, made.sandbox.layout.names)
+        violations += outcome.crashes(made.sandbox.directory, made.sandbox.layout.names, has_jobs=self._plan.backups)
         if not self._plan.is_group:  # a group elects its primary before the log knows
             periods = outcome.periods(history, wall_ahead=self._wall_ahead)
             violations += checker.check_primary_periods(operations, periods)
         violations += _judge(operations, contents, counts)
         effects = self._effects()
         if not violations:
-            proved = effects | {"claims": judged.tolerated} | self._power_effects()
+            proved = effects | {"claims": judged.tolerated} | self._power_effects() | self._backup_effects()
             required = proved if self._plan.minutes >= THOROUGH_MINUTES else ()
             violations += checker.check_effort(self._dba.tried, proved, required=required)
         excerpt = timeline.write(
@@ -338,6 +353,7 @@ class _Course:
             excerpt=excerpt if violations else [],
             power=dict(sorted(self._nemesis.power.done.items())),
             vip=self._vip_counts(),
+            backups=dict(self._restores.done) if self._restores else {},
         )
         (directory / "result.json").write_bytes(msgspec.json.format(msgspec.json.encode(result), indent=1))
         return result
@@ -357,6 +373,12 @@ class _Course:
         forgets = self._trials.from_memory and not self._plan.is_group
         return {"power cuts": self._nemesis.power.done[LOST if forgets else HOSTS]}
 
+    def _backup_effects(self) -> dict[str, int]:
+        if self._restores is None:
+            return {}
+        done = self._restores.done
+        return {"base backups amid faults": done["base backups"] - 1, "restores to a GTID": done["to a GTID"]}
+
     def _effects(self) -> dict[str, int]:
         """The root job shows something only if it is both acknowledged and refused."""
         jobs = [client for client in self._clients if isinstance(client, RootJob)]
@@ -375,6 +397,7 @@ def _clients(plan: Plan, made: Stage, directory: Path) -> list[Client]:
     kinds: list[tuple[type[Client], str]] = [(Appender, "")] * 2 + [(Teller, "")] * 2 + [(Changer, "")] * 3
     kinds += [(Auditor, ""), *((Appender, name) for name in data)]
     kinds += [(RootJob, name) for name in data if Habit.ROOT_JOB in plan.habits]
+    kinds += [(Marker, "")] if plan.backups else []
     behind = {member.address: member.name for member in made.sandbox.layout.members}
     if plan.vip:
         kinds += [(kind, address.VIP) for kind in (Appender, Teller, Changer)]

@@ -37,6 +37,9 @@ class Kind(enum.StrEnum):
     SETTINGS = "settings"  # what acknowledgements rest on, changed by hand on the primary
     BLACKOUT = "blackout"  # all hosts lose power, and all but one return at once
     POWER_CYCLE = "power-cycle"  # a host loses power, and returns at once
+    KILL_JOB = "kill-job"  # the archiver, a base backup, or a program of theirs
+    REPOSITORY_AWAY = "repository-away"
+    REPOSITORY_HANGS = "repository-hangs"
 
 
 class Habit(enum.StrEnum):
@@ -142,12 +145,15 @@ _DEATHS: Final = (
     (Kind.KILL, Whom.LEADER, Target.CONTROLLER),
     (Kind.KILL, Whom.PRIMARY, Target.WATCHDOG),
 )
+_OF_BACKUPS: Final = {Kind.KILL_JOB: 3, Kind.REPOSITORY_AWAY: 2, Kind.REPOSITORY_HANGS: 2}
 _ACTS: Final = {0: 3, 1: 5, 2: 2}
 TRIAL_SHARE: Final = 0.3
 HOLD_SECONDS: Final = 8.0
 CALM_SECONDS: Final = 5.0
 POWER_SHARE: Final = 0.4
 DEATH_SHARE: Final = 0.3
+BACKUP_SHARE: Final = 0.5
+BACKLOG_SECONDS: Final = 12.0
 BOOT_SECONDS: Final = 15.0  # until a host that has returned may take part in a failover
 
 
@@ -158,13 +164,15 @@ def schedule(
     habits: Collection[Habit] = (),
     power_cuts: bool = False,
     vip: bool = False,
+    backups: bool = False,
 ) -> Iterator[Round]:
     """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
     `targets`: more targets than mysqld, controller and host, for example a watchdog.
-    `power_cuts` and `vip` add rounds. With `vip`, one without controllers comes before the first trial."""
+    `power_cuts` and `vip` add rounds. With `vip`, one without controllers comes before the first trial.
+    `backups` puts a fault of the backups at the start of some rounds."""
     choose, acts = random.Random(f"{seed} trials"), _acts(seed, habits)
-    power = random.Random(f"{seed} power")
+    power, jobs = random.Random(f"{seed} power"), random.Random(f"{seed} backups")
     deaths, when = _death_rounds(seed), random.Random(f"{seed} when")
     for number, plan in enumerate(_rounds(seed, targets)):
         if vip and (when.random() < DEATH_SHARE or not number):
@@ -174,7 +182,15 @@ def schedule(
             yield from _with_acts(trial, next(acts))
         if power_cuts and (power.random() < POWER_SHARE or not number):
             yield _power_round(power)
-        yield from _with_acts(plan, next(acts))
+        hits_backups = backups and (jobs.random() < BACKUP_SHARE or not number)
+        yield from _with_acts(_with_backlog(plan, jobs) if hits_backups else plan, next(acts))
+
+
+def _with_backlog(plan: Round, choose: random.Random) -> Round:
+    """The round's own faults then find transactions that are not archived."""
+    fault = Fault(_pick(choose, _OF_BACKUPS), Whom.PRIMARY, Target.HOST, 0.0, choose.random())
+    first = msgspec.structs.replace(plan.faults[0], after=choose.uniform(0, BACKLOG_SECONDS))
+    return msgspec.structs.replace(plan, faults=(fault, first, *plan.faults[1:]))
 
 
 def _with_acts(plan: Round, acts: tuple[Act, ...]) -> Iterator[Round]:

@@ -17,6 +17,7 @@ class Result(msgspec.Struct):
     `sightings`: how often a member's rows were checked in the course of the run.
     `power`: the cuts of hosts, how their relay logs were torn, and the received transactions that these lost.
     `vip`: what was acknowledged at the VIP, and how often its checks were made.
+    `backups`: what the repository has, and what the restores have compared.
     `excerpt`: the story around the first violation."""
 
     command: str
@@ -35,6 +36,7 @@ class Result(msgspec.Struct):
     excerpt: list[str]
     power: dict[str, int] = {}
     vip: dict[str, int] = {}
+    backups: dict[str, int] = {}
 
 
 def summary(result: Result, directory: Path) -> str:
@@ -53,6 +55,7 @@ def summary(result: Result, directory: Path) -> str:
         "faults: " + ", ".join(f"{kind} {n}" for kind, n in result.faults.items()),
         "power: " + (", ".join(f"{kind} {n}" for kind, n in result.power.items()) or "no data were dropped"),
         "VIP: " + (", ".join(f"{what} {n}" for what, n in result.vip.items()) or "none"),
+        "backups: " + (", ".join(f"{what} {n}" for what, n in result.backups.items()) or "none"),
         "DBA, with effect: " + (", ".join(_effect(result, habit) for habit in result.effects) or "none"),
         (
             f"claims judged in {judged.trials} trials ({judged.disturbed} disturbed): a failure is tolerated"
@@ -67,7 +70,8 @@ def summary(result: Result, directory: Path) -> str:
         lines += [f"VIOLATION {text}" for text in result.violations[:20]]
         lines += ["", *result.excerpt, "", f"last status: {result.last_status}"]
         lines += [
-            f"in {directory}: story.txt, timeline.txt (with the logs), last.json, logs/",
+            f"in {directory}: story.txt, timeline.txt (with the logs), last.json, logs/"
+            + (", backups/ (the repository and its password), backups.json, final.json" if result.backups else ""),
             f"again: {result.command}",
         ]
     return "\n".join(lines)

@@ -20,7 +20,7 @@ def test_a_seed_has_one_schedule() -> None:
 
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
-    plans = itertools.islice(schedule(1, power_cuts=True, vip=True), 800)
+    plans = itertools.islice(schedule(1, power_cuts=True, vip=True, backups=True), 800)
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind) == set(DEEDS)
 
 
@@ -29,6 +29,15 @@ def test_power_cuts_only_add_rounds() -> None:
     others = [plan for plan in plans if plan.faults[0].kind not in (Kind.BLACKOUT, Kind.POWER_CYCLE)]
     assert 50 < len(others) < 90
     assert others == rounds(1, len(others))
+
+
+def test_backups_only_put_a_fault_before_those_of_a_round() -> None:
+    plans = itertools.islice(schedule(1, habits=tuple(Habit), backups=True), 60)
+    added = set()
+    for plan, plain in zip(plans, rounds(1, 60), strict=True):
+        assert [one.draw for one in plan.faults[-len(plain.faults) :]] == [one.draw for one in plain.faults]
+        added |= {one.kind for one in plan.faults[: -len(plain.faults)]}
+    assert added == {Kind.KILL_JOB, Kind.REPOSITORY_AWAY, Kind.REPOSITORY_HANGS}
 
 
 def test_a_vip_only_adds_rounds_in_which_programs_stay_dead() -> None:
