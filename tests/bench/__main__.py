@@ -20,7 +20,7 @@ import pytest
 from raftctl import __version__
 from raftctl.sandbox.distribution import find_or_fetch
 from tests.bench import machine, names, page, parts, results
-from tests.bench.choices import DISKS, WORKLOADS, Choices
+from tests.bench.choices import BACKUP_STEPS, DISKS, WORKLOADS, Choices
 from tests.bench.results import Results, Run
 from tests.support.programs.haproxy import haproxy_command
 
@@ -52,7 +52,22 @@ def _parser() -> argparse.ArgumentParser:
         metavar="OPTION=VALUE",
         help="one more system: raftctl with these options of mysqld, or with acknowledge_from=disk. May be repeated",
     )
+    add = parser.add_argument_group("the part backups").add_argument
+    add("--steps", **several, choices=BACKUP_STEPS, help="only `archive` has rounds")
+    add("--gigabytes", **several, type=_size, help=f"of data; default: {_words(default.gigabytes)}")
+    add("--transactions", type=_positive, help=f"to replay; default: {default.transactions}")
+    add("--archive-seconds", type=_positive, help=f"its interval, and a sample; default: {default.archive_seconds}")
     return parser
+
+
+def _words(value: object) -> str:
+    return " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
+
+
+def _size(text: str) -> float:
+    if not re.fullmatch(r"\d*\.?\d+", text) or not float(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number above 0")
+    return float(text)
 
 
 def _count(text: str) -> int:
@@ -76,7 +91,7 @@ def _option(text: str) -> tuple[str, str]:
 def _choices(options: argparse.Namespace) -> Choices:
     given = {field.name: getattr(options, field.name, None) for field in dataclasses.fields(Choices)}
     given["candidates"] = {" ".join(map("=".join, pairs)): dict(pairs) for pairs in options.candidate}
-    defaults = page.CHOICES if options.docs else Choices()
+    defaults = page.CHOICES if options.docs and options.part != [parts.BACKUPS] else Choices()
     return dataclasses.replace(defaults, **{name: value for name, value in given.items() if value is not None})
 
 
@@ -89,8 +104,10 @@ def method(part: str, choices: Choices) -> str:
     words = ["make", "bench", f"PART={part}", f"ROUNDS={choices.rounds}"]
     lengths = ("seconds",) if part == parts.THROUGHPUT else ("faults", "idle_seconds")
     lengths += ("dead_seconds",) if part == parts.ADDRESS else ()
+    if part == parts.BACKUPS:
+        lengths = ("faults", "steps", "gigabytes", "transactions", "archive_seconds")
     changed = [name for name in lengths if getattr(choices, name) != getattr(Choices(), name)]
-    more = " ".join(f"--{name.replace('_', '-')} {getattr(choices, name)}" for name in changed)
+    more = " ".join(f"--{name.replace('_', '-')} {_words(getattr(choices, name))}" for name in changed)
     return f"`{' '.join(words)}{f' ARGS={shlex.quote(more)}' if more else ''}`"
 
 
@@ -103,7 +120,9 @@ def _new_runs(chosen: Sequence[str], choices: Choices, earlier: Results, *, for_
     """Return a run for each part. It goes on with the samples in `earlier`."""
     here, runs = _machine(), {}
     for part in chosen:
-        run = runs[part] = Run(here, _docs_method(choices) if for_docs else method(part, choices))
+        run = runs[part] = Run(
+            here, _docs_method(choices) if for_docs and part != parts.BACKUPS else method(part, choices)
+        )
         if old := earlier.get(part):
             if old.machine != here:
                 raise SystemExit(f"the samples of {part} are from another machine: omit --add, or use --json")
@@ -116,8 +135,9 @@ def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
         raise SystemExit("$TMPDIR is in memory, where fsync costs nothing: for --docs, point it to a disk")
     if os.geteuid() != 0:
         raise SystemExit("the clusters need network namespaces: run this as root")
-    if parts.THROUGHPUT in chosen and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
-        raise SystemExit(f"the part throughput needs {' and '.join(missing)}: install the packages sysbench and gcc")
+    loaded = [part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS)]
+    if loaded and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
+        raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")
     if parts.ADDRESS in chosen:
         try:
             haproxy_command()
@@ -152,7 +172,9 @@ def main(arguments: Sequence[str] | None = None) -> None:
     print(page.report(runs))
     if failed:
         raise SystemExit(f"not measured completely: repeat the command with PART='{' '.join(sorted(failed))}'")
-    if options.docs:
+    if options.docs and parts.BACKUPS in chosen:
+        page.publish_backups(stored)
+    if options.docs and chosen != [parts.BACKUPS]:
         page.publish(stored)
 
 

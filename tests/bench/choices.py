@@ -8,6 +8,7 @@ from typing import Final
 
 WORKLOADS: Final = ("oltp_write_only", "oltp_read_write")
 DISKS: Final = {"local": 0.0, "slow": 0.001}  # the seconds that are added to each fsync
+BACKUP_STEPS: Final = ("data", "archive", "outage")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -23,6 +24,10 @@ class Choices:
     clients: Sequence[int] = (1, 16, 64)
     disks: Sequence[str] = tuple(DISKS)
     candidates: Mapping[str, Mapping[str, str]] = dataclasses.field(default_factory=dict)
+    steps: Sequence[str] = BACKUP_STEPS
+    gigabytes: Sequence[float] = (0.5, 5.0)
+    transactions: int = 15_000
+    archive_seconds: int = 60
 
 
 def in_turn(names: Sequence[str], number: int) -> list[str]:

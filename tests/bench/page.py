@@ -1,4 +1,4 @@
-"""The figures in the manual and the READMEs, generated from the samples of one run.
+"""The figures in the manual and the READMEs, generated from the samples of one run, and of one for backups.
 
 A page has a pair of comments for each table: `<!-- NAME -->` and `<!-- end -->`."""
 
@@ -13,12 +13,13 @@ from typing import Final, NamedTuple
 
 from tests.bench import names, plots, tables
 from tests.bench.choices import Choices
-from tests.bench.results import Results, Run, save
+from tests.bench.results import Results, Run, load, save
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _FOLDER: Final = "docs/understand"
 PAGE: Final = f"{_FOLDER}/performance.md"
 SAMPLES: Final = f"{_FOLDER}/performance.json"
+BACKUP_SAMPLES: Final = f"{_FOLDER}/performance-backups.json"  # that part takes as long as all the others
 PAGES: Final = (PAGE, "README.md", "README.zh-CN.md")
 
 # What `--docs` measures. It is small, so that all figures can be renewed together.
@@ -114,6 +115,7 @@ BLOCKS: Final = {
         clusters="`status` of 200 clusters (s)",
         clusters_mb="the memory that this adds (MB)",
     ),
+    "backups": Block(("backups",), tables.backups),
 }
 
 
@@ -151,6 +153,8 @@ def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
     texts = {name: block(name, results) for name in BLOCKS}
     texts |= {name: _comparison(name, results) for name in _COMPARISONS}
     texts["source"] = "\n\n".join(sources(results))
+    backups = load(root / BACKUP_SAMPLES)
+    texts["backups"] = "\n\n".join([*sources(backups), block("backups", backups)])
 
     def filled(found: re.Match[str]) -> str:
         return f"<!-- {found[1]} -->\n{texts[found[1]]}\n<!-- end -->"
@@ -160,6 +164,15 @@ def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
         f"{_FOLDER}/performance.svg": plots.outages(outages, _OUTAGES),
         f"{_FOLDER}/throughput.svg": plots.throughput(results["throughput"]),
     }
+
+
+def publish_backups(stored: Results, root: Path = ROOT) -> None:
+    """Replace the samples and the table of backups. Raises SystemExit, before any change, if a step is missing."""
+    run = stored.get("backups")
+    if run is None or not {"plan", "tps on", "tps off", "killed hanging"} <= run.samples.keys():
+        raise SystemExit("the docs are unchanged, because the part backups lacks samples: use --add and --steps")
+    save(root / BACKUP_SAMPLES, {"backups": run})
+    (root / PAGE).write_text(generated(load(root / SAMPLES), root)[PAGE])
 
 
 def publish(stored: Results, root: Path = ROOT) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from tests.bench import address, footprint, group_commits, names, outages, throughput
+from tests.bench.backups import on_clusters, on_one_server
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
 from tests.bench.results import Results, Samples
@@ -32,6 +33,8 @@ class Part(NamedTuple):
 
 THROUGHPUT: Final = "throughput"  # it has no steps: its clusters exist side by side
 ADDRESS: Final = "address"
+BACKUPS: Final = "backups"  # each of its steps starts what it needs
+_OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive, "outage": on_clusters.outage}
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 _GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
 _SILENT: Final = (*_ENGINES, *_GROUPS, names.FIVE, names.HASTY)
@@ -57,6 +60,7 @@ PARTS: Final = {
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),
+    BACKUPS: Part((names.RAFTCTL,)),
 }
 
 
@@ -81,6 +85,8 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         chosen = [name for name in PARTS[THROUGHPUT].systems if name in systems]
         found = throughput.measure(chosen, choices, results[THROUGHPUT])
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
+    for step in choices.steps if BACKUPS in results else ():
+        yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
     for number, life in itertools.product(range(choices.rounds), lives(results)):
         chosen = list(dict.fromkeys(name for part in life for name in PARTS[part].systems if name in systems))
         for name in in_turn(chosen, number):

@@ -12,7 +12,8 @@ from tests.bench.unmanaged import DATABASE
 
 # The rows fit into the sandbox's buffer pool. With sysbench's default distribution, 64 clients would mostly measure
 # their waits for a few hot rows.
-DATA: Final = ("--tables=4", "--table-size=10000", "--rand-type=uniform")
+TABLES, ROWS = 4, 10_000
+DATA: Final = (f"--tables={TABLES}", "--rand-type=uniform")
 SPARE_SECONDS: Final = 120
 
 
@@ -23,12 +24,14 @@ class Report(NamedTuple):
 
 
 def prepare(endpoint: Endpoint) -> None:
-    _sysbench(endpoint, "oltp_write_only", "prepare", timeout=SPARE_SECONDS)
+    _sysbench(endpoint, "oltp_write_only", f"--table-size={ROWS}", "prepare", timeout=SPARE_SECONDS)
 
 
-def run(endpoint: Endpoint, workload: str, *, clients: int, seconds: int, transactions: int = 0) -> Report:
-    """Run for `seconds`, or until there are so many `transactions`, unless that is 0."""
-    limits = (f"--threads={clients}", f"--time={seconds}", f"--events={transactions}")
+def run(
+    endpoint: Endpoint, workload: str, *, clients: int, seconds: int, transactions: int = 0, rows: int = ROWS
+) -> Report:
+    """Run for `seconds`, or until there are so many `transactions`, unless that is 0. `rows`: of each table."""
+    limits = (f"--threads={clients}", f"--time={seconds}", f"--events={transactions}", f"--table-size={rows}")
     return parse(_sysbench(endpoint, workload, *limits, "--percentile=99", "run", timeout=seconds + SPARE_SECONDS))
 
 

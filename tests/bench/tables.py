@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import statistics
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,6 +20,13 @@ _CHANGES: Final = {
     "host_lost_impatient": "host frozen, timeout 0.25 s",
     "isolated": "host cut off",
 }
+_AT_EACH_SIZE: Final = (
+    ("base backup, copying and storing (s)", "base", "by hand", "base_by_hand", "≤ 1.2"),
+    ("base backup with its check (s)", "base_total", "by hand, unchecked", "base_by_hand", ""),
+    ("replay (s)", "replay", "mysqlbinlog, durable", "replay_durable", "≤ 0.5"),
+    ("replay (s)", "replay", "mysqlbinlog, relaxed", "replay_relaxed", ""),
+    ("whole restore (s)", "restore_total", "", "", ""),
+)
 
 
 def markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -166,6 +174,36 @@ def settings(runs: Sequence[Run]) -> str:
     variables = dict.fromkeys(variable for found in run.settings.values() for variable in found)
     rows = ([f"`{name}`", *(run.settings[system].get(name, "") for system in systems)] for name in variables)
     return markdown(["", *systems], rows) if systems else ""
+
+
+def backups(runs: Sequence[Run]) -> str:
+    """Return a row for each figure that was measured, with its yardstick and its target."""
+    (run,) = runs
+
+    def row(title: str, key: str, against: str = "", base: str = "", target: str = "") -> list[str]:
+        mine, its = run.of(key, names.RAFTCTL), run.of(base, names.RAFTCTL)
+        ratio = statistics.median(mine) / statistics.median(its) if mine and its else None
+        return [title, spread(mine), f"{against}: {spread(its)}" if its else "", _ratio(ratio), target]
+
+    rows = [
+        row("sysbench with the archive (transactions/s)", "tps on", "without", "tps off", "≥ 0.95"),
+        row("the archiver and restic meanwhile (% of a core)", "archiver_cpu"),
+        row("mysqld killed, repository hangs: no writes for (s)", "killed hanging", "no backups", "killed off", "1"),
+    ]
+    sizes = sorted((key.split()[1] for key in run.samples if key.startswith("base ")), key=float)
+    for size in sizes:
+        rows += (
+            row(f"{size} GB: {title}", f"{key} {size}", against, f"{base} {size}", target)
+            for title, key, against, base, target in _AT_EACH_SIZE
+        )
+    for size, program, job in itertools.product(sizes[1:], ("raftctl", "restic"), ("base", "restore")):
+        title, key = f"{size} GB: {program}'s memory in a {job.replace('base', 'backup')} (MB)", f"{job}_{program}_mb"
+        target = "≤ 1.2" if program == "raftctl" else ""
+        rows.append(row(title, f"{key} {size}", f"at {sizes[0]} GB", f"{key} {sizes[0]}", target))
+    many = f"{max(run.of('snapshots', names.RAFTCTL), default=0):,.0f} snapshots"
+    titles = {"list_first": "`backup list` without a cache", "list": "`backup list`", "plan": "planning a restore"}
+    rows += (row(f"{many}: {title} (s)", key) for key, title in titles.items())
+    return markdown(["", "measured", "against", "ratio", "target"], (cells for cells in rows if cells[1]))
 
 
 def _load(cell: Cell) -> list[str]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from raftctl.cluster.backups import Duty
+from raftctl.errors import HostError
 from raftctl.sandbox.host import SandboxHost
 from raftctl.waiting import retry
 
@@ -20,7 +21,10 @@ def hanging(repository: Path) -> Iterator[Callable[[], bool]]:
     This is a lease on restic's `config`. Linux ends it after fs.lease-break-time, usually 45 s."""
     with (repository / "config").open("rb") as file:
         fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # SIGIO would end this process
-        retry(lambda: fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK), BlockingIOError, timeout=5.0)
+        try:
+            retry(lambda: fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK), BlockingIOError, timeout=5.0)
+        except BlockingIOError:
+            raise HostError("a frozen restic has the repository open") from None
         yield lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) != fcntl.F_WRLCK
 
 

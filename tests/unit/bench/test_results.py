@@ -60,7 +60,7 @@ def test_every_system_can_start_and_every_part_is_shown() -> None:
     assert set(START) == set(names.ALL) == {name for part in PARTS.values() for name in part.systems}
     assert PARTS.keys() <= {part for block in page.BLOCKS.values() for part in block.parts}
     text = (page.ROOT / page.PAGE).read_text()
-    published = [name for name, block in page.BLOCKS.items() if page.PUBLISHED.keys() & block.parts]
+    published = [name for name, block in page.BLOCKS.items() if {*page.PUBLISHED, "backups"} & {*block.parts}]
     assert [name for name in page.BLOCKS if f"<!-- {name} -->" in text] == published
 
 
@@ -103,6 +103,30 @@ def test_a_run_for_the_docs_rewrites_every_page(project: Path, monkeypatch: pyte
     main(["--docs", "--json", str(project / "bench.json")])
     assert all("4321" in (project / name).read_text() for name in page.PAGES)
     assert (project / page.PAGE).read_text().count("a server") == 1
+
+
+def backups() -> Run:
+    figures = {"tps on": 4321, "tps off": 8642, "killed hanging": 0.2, "killed off": 0.1, "plan": 1}
+    figures |= {"base 10": 30, "base_by_hand 10": 20, "base 2": 5, "base_raftctl_mb 10": 55, "base_raftctl_mb 2": 50}
+    return Run("a laptop", "a test", {key: {names.RAFTCTL: [value]} for key, value in figures.items()})
+
+
+def test_each_figure_of_backups_is_divided_by_its_own_yardstick() -> None:
+    table = tables.backups([backups()])
+    assert [cells_of(table, row)[3] for row in range(6)] == ["0.50", "2.00", "", "1.50", "1.10", ""]
+
+
+def test_backups_and_the_other_parts_are_published_apart(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page.publish(one_run(), project)
+    with pytest.raises(SystemExit):
+        page.publish_backups({"backups": KILLED}, project)
+    save(project / "bench.json", {"backups": backups()})
+    monkeypatch.setattr(page, "publish_backups", partial(page.publish_backups, root=project))
+    main(["--docs", "--part", "backups", "--rounds", "0", "--json", str(project / "bench.json")])
+    text = (project / page.PAGE).read_text()
+    assert "4321" in text
+    page.publish(one_run(), project)
+    assert (project / page.PAGE).read_text() == text
 
 
 def test_other_parts_and_candidates_are_not_published(project: Path) -> None:
