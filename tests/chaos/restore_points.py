@@ -71,6 +71,7 @@ class Oracle:
             drawn = min(marks, key=lambda one: abs(one.first - at)) if others is marks else Point(at, at)
             near = (one for one in others if drawn.first < one.first <= min(drawn.first + NEAR_SECONDS, until))
             points.append(min([drawn, *near], key=self.undecided))
+            marks = [one for one in marks if one not in points]
         return points
 
     def check(self, point: Point, restored: checker.Final) -> list[str]:
