@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar, Final
 
@@ -16,11 +16,14 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly, StatementTimeout
+from raftctl.waiting import wait_until
 from tests.chaos.journal import Journal, Operation, Outcome, Work
 
 CONNECT_SECONDS: Final = 1.0
 CALL_SECONDS: Final = 2.0
 STUCK_PAUSE_SECONDS: Final = 0.2  # after a refusal, for one that has nowhere else to go
+MARK_SECONDS: Final = 3.0
+LULL_SECONDS: Final = 0.5  # at most
 NUMBERS_PER_CLIENT: Final = 10**9
 ACCOUNTS: Final = 10
 BALANCE: Final = 1000
@@ -78,6 +81,8 @@ class Client(threading.Thread):
         self._may_be_done = False
         self._gtid = ""
         self._ending = threading.Event()
+        self.rests_until = 0.0
+        self.is_busy = False
         self.slowness = 1.0  # a factor for its pauses
         self.acknowledged = 0
         self.refused = 0  # by a read-only server
@@ -102,7 +107,8 @@ class Client(threading.Thread):
             if self._conn is None and not self._connect():
                 self._ending.wait(self.stuck_pause if self._stuck else self._pause)
                 continue
-            self._attempt()
+            if time.monotonic() >= self.rests_until:
+                self._attempt()
             self._ending.wait(self.random.expovariate(1 / self._pause) * self.slowness)
 
     def _connect(self) -> bool:
@@ -132,6 +138,7 @@ class Client(threading.Thread):
         self._may_be_done, self._gtid = False, ""
         member, began, key, saw, error = self._member, time.monotonic(), 0, 0, ""
         outcome, waited = Outcome.OK, False
+        self.is_busy = True
         try:
             key, saw = self.perform(self._conn, self._number)
         except MySQLError as failure:
@@ -155,6 +162,7 @@ class Client(threading.Thread):
             waited=waited,
             gtid=self._gtid,
         )
+        self.is_busy = False
         self._journal.write(operation)
         if outcome is Outcome.OK:
             self.latest = operation
@@ -185,9 +193,19 @@ class RootJob(Appender):
 
 
 class Marker(Appender):
-    """Learns the GTID of its write whenever the server commits nothing else meanwhile."""
+    """Lets the `others` rest for a moment, and writes alone. So it learns its GTID, and no write is under way."""
 
     title = "marker"
+    others: Sequence[Client] = ()
+
+    def _attempt(self) -> None:
+        for other in self.others:
+            other.rests_until = time.monotonic() + LULL_SECONDS
+        wait_until(lambda: not any(other.is_busy for other in self.others), timeout=0.7 * LULL_SECONDS, every=0.005)
+        super()._attempt()
+        for other in self.others:
+            other.rests_until = 0.0
+        self.rests_until = time.monotonic() + MARK_SECONDS
 
     def perform(self, conn: Connection, number: int) -> tuple[int, int]:
         before = GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed"))

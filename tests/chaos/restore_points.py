@@ -16,7 +16,7 @@ from tests.chaos.clients import BALANCE
 from tests.chaos.journal import Operation, Outcome, Work
 
 LATE_SECONDS: Final = 5.0  # after writes have resumed, until one that got no answer is committed or never will be
-NEAR_SECONDS: Final = 2.0  # how far a point may move to a moment with fewer writes under way
+NEAR_SECONDS: Final = 5.0  # how far a point may move to a moment with fewer writes under way
 
 
 class Point(NamedTuple):

@@ -402,7 +402,7 @@ def _clients(plan: Plan, made: Stage, directory: Path) -> list[Client]:
     if plan.vip:
         kinds += [(kind, address.VIP) for kind in (Appender, Teller, Changer)]
     known = {address.VIP: {address.VIP: vip.endpoint(made)}} if plan.vip else {}
-    return [
+    clients = [
         kind(
             number=number,
             members=roots if kind is RootJob else known.get(stuck, members),
@@ -415,6 +415,10 @@ def _clients(plan: Plan, made: Stage, directory: Path) -> list[Client]:
         )
         for number, (kind, stuck) in enumerate(kinds, start=1)
     ]
+    for client in clients:
+        if isinstance(client, Marker):
+            client.others = clients
+    return clients
 
 
 @contextlib.contextmanager
