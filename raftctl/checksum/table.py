@@ -1,0 +1,248 @@
+"""Compare one table: its definition, then a digest of each range of keys, then the rows of the ranges that differ."""
+
+from __future__ import annotations
+
+import collections
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, TypeVar
+
+from raftctl.backoff import Backoff
+from raftctl.checksum.members import Disturbed, Members, ReadFailed
+from raftctl.checksum.report import Difference, Gap, KeyRange, Kind, Reason
+from raftctl.checksum.suspects import Suspects, Verdict, Version
+from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooMuch
+from raftctl.mysql.table_definitions import Definition, TableName, definition
+from raftctl.waiting import Deadline
+
+T = TypeVar("T")
+_Bounds = tuple[Key | None, Key | None]
+
+RANGE_ROWS_MAX = 20_000
+DIFFERENT_ROWS_MAX = 10_000  # in one table of one member; more would not change the cure
+_FIRST_ROWS: Final = 500
+_FEW_ROWS: Final = 200  # only a failure goes below this: an uneven network makes every read look slow
+_LOOKUP_KEYS_MAX: Final = 500
+_READ_SECONDS: Final = 0.02  # the aim, well below the limit of a statement
+_RETRY_SECONDS: Final = 5.0  # for the smallest read: a lock or a cold disk may be in the way
+SUSPECTS_AT_ONCE = 10_000  # they share one wait for replication
+_SLOW_RANGES_MAX: Final = 10
+_KEYS_SHOWN: Final = 5
+
+
+class _TooSlow(Exception):
+    """Even the smallest read fails on `member`."""
+
+    def __init__(self, failed: ReadFailed) -> None:
+        super().__init__(str(failed.error))
+        self.member = failed.member
+
+
+class _Portion:
+    """How many rows one statement reads. `slowest`: the member on which a read failed last."""
+
+    def __init__(self, most: int, members: Members) -> None:
+        self.rows = min(_FIRST_ROWS, most)
+        self.slowest = members.primary
+        self._most = most
+        self._retry_seconds = min(_RETRY_SECONDS, members.limits.lag_seconds)
+
+    def fit(self, read: Callable[[], float]) -> None:
+        """Call `read`, with fewer `rows` each time that it is too much. It returns its seconds. Raises _TooSlow."""
+        deadline, pauses = Deadline(self._retry_seconds), Backoff(0.1, 0.5)
+        while True:
+            try:
+                seconds = read()
+            except ReadFailed as failed:
+                if not isinstance(failed.error, TooMuch):
+                    raise
+                if self.rows == 1 and deadline.has_passed:
+                    raise _TooSlow(failed) from None
+                self.rows, self.slowest = max(1, self.rows // 4), failed.member
+                time.sleep(pauses.failed())
+            else:
+                factor = _READ_SECONDS / max(seconds, _READ_SECONDS / 2)
+                self.rows = min(self._most, max(round(self.rows * factor), min(2 * self.rows, _FEW_ROWS)))
+                return
+
+
+class TableComparison:
+    """One attempt at one table. What it has found stays valid if `run` raises an error."""
+
+    def __init__(self, members: Members, name: TableName) -> None:
+        self.members = members
+        self.name = name
+        self.rows = 0
+        self.differences: list[Difference] = []
+        self.unsettled: list[Gap] = []
+        self.skipped: list[Gap] = []
+
+    def run(self, progress: Callable[[int], None]) -> None:
+        """`progress` gets the number of rows so far. Raises Disturbed or OutOfTime."""
+        found = self.definitions()
+        self._compare_definitions(found)
+        if (expected := found[self.members.primary]) is None:
+            return
+        alike = {member: one for member, one in found.items() if one and one.shape == expected.shape}
+        if not expected.has_durable_rows:
+            text = f"a {expected.engine} table has no durable rows of its own"
+            self.skipped.append(Gap(Reason.ENGINE, text, table=str(self.name)))
+        elif len(alike) > 1:
+            _Scan(self, alike).run(progress)
+
+    def definitions(self) -> dict[str, Definition | None]:
+        return self.members.each(lambda member: definition(self.members.sessions[member], self.name))
+
+    def require_unchanged(self, before: Mapping[str, Definition | None]) -> None:
+        if not before.items() <= self.definitions().items():
+            raise Disturbed("the table's definition changes")
+
+    def _compare_definitions(self, found: Mapping[str, Definition | None]) -> None:
+        """DDL lags as rows do, so a definition is judged like a row with one column."""
+
+        def as_rows(seen: Mapping[str, Definition | None]) -> dict[str, dict[TableName, Version]]:
+            return {member: {self.name: (one.shape,) if one else None} for member, one in seen.items()}
+
+        suspects = Suspects[TableName](self.members.primary, overwritten=[False])
+        if not suspects.add(as_rows(found)):
+            return
+        suspected = len(suspects)
+        self.members.watch(suspects, lambda: as_rows(self.definitions()))
+        if len(suspects) < suspected or suspects.has_unsettled:
+            raise Disturbed("the table's definition changes")
+        self.require_unchanged(found)
+        for (member, _), verdict in suspects.close(found).items():
+            kind = _kind(verdict, Kind.TABLE_MISSING, Kind.TABLE_EXTRA, Kind.DEFINITION_DIFFERS)
+            self.differences.append(Difference(member, str(self.name), kind))
+
+
+class _Scan:
+    """Walks through the table on the members that define it alike.
+
+    The ranges leave no gap, and the first and last are open. So they cover the rows of every member."""
+
+    def __init__(self, table: TableComparison, definitions: Mapping[str, Definition]) -> None:
+        self._table = table
+        self._members = members = table.members
+        self._definitions = definitions
+        self._columns = columns = definitions[members.primary].columns
+        self._order = order = Order.best(list(definitions.values()))
+        self._readers = {
+            name: Reader(members.sessions[name], table.name, columns, order, members.limits.statement_seconds)
+            for name in definitions
+        }
+        overwritten = [column.kind != "json" for column in columns] if order.unique else [False]
+        self._suspects = Suspects[RowId](members.primary, overwritten)
+        self._found_in: dict[RowId, _Bounds] = {}
+        self._range_size = _Portion(RANGE_ROWS_MAX if order.columns else 1, members)
+        self._lookup_size = _Portion(_LOOKUP_KEYS_MAX if order.columns else 1, members)
+        self._after: Key | None = None
+        self._through: Key | None = None
+
+    def run(self, progress: Callable[[int], None]) -> None:
+        slow_ranges = 0
+        while len(self._readers) > 1:
+            self._members.keep_pace()
+            try:
+                self._range_size.fit(self._compare_range)
+            except _TooSlow as slow:
+                slow_ranges += 1
+                if slow_ranges == _SLOW_RANGES_MAX:
+                    self._through = None
+                self._give_up(slow, (self._after, self._through))
+            progress(self._table.rows)
+            if self._through is None:
+                self._settle()
+                return
+            self._after = self._through
+            if len(self._suspects) >= SUSPECTS_AT_ONCE:
+                self._settle()
+                self._leave_out_hopeless()
+
+    def _compare_range(self) -> float:
+        # The slowest member chooses the range's end: it may have many rows where the others have none.
+        size, self._through = self._range_size, None
+        guide = size.slowest if size.slowest in self._readers else self._members.primary
+        self._through = self._read(lambda one: one.key_after(self._after, size.rows), [guide])[guide]
+        where = self._order.between(self._after, self._through)
+        digests = self._read(lambda one: one.digest(where))
+        seconds = self._busy_seconds(list(digests))
+        if len(set(digests.values())) > 1:
+            new = self._suspects.add(self._read(lambda one: one.rows(where)))
+            self._found_in |= dict.fromkeys(new, (self._after, self._through))
+        self._table.rows += digests[self._members.primary][0]
+        return seconds
+
+    def _read(self, read: Callable[[Reader], T], names: Sequence[str] = ()) -> dict[str, T]:
+        """Read on these members or on all, then rest as long as the slowest has worked."""
+        names = names or list(self._readers)
+        found = self._members.each(lambda name: read(self._readers[name]), names)
+        time.sleep(self._busy_seconds(names))
+        return found
+
+    def _busy_seconds(self, names: Sequence[str]) -> float:
+        return max(self._readers[name].busy_seconds for name in names)
+
+    def _read_suspects(self) -> dict[str, Rows]:
+        keys = sorted({key for key, _ in self._suspects.items})
+        found: dict[str, Rows] = {name: {} for name in self._readers}
+
+        def read_some() -> float:
+            where = self._order.among(keys[: self._lookup_size.rows])
+            for name, rows in self._read(lambda one: one.rows(where, by_column=True)).items():
+                found[name] |= rows
+            del keys[: self._lookup_size.rows]
+            return self._busy_seconds(list(found))
+
+        while keys:
+            self._lookup_size.fit(read_some)
+        return found
+
+    def _settle(self) -> None:
+        found_in, self._found_in = self._found_in, {}
+        try:
+            self._members.watch(self._suspects, self._read_suspects)
+        except _TooSlow as slow:
+            for bounds in dict.fromkeys(found_in[row] for _, row in self._suspects.close(self._readers)):
+                self._give_up(slow, bounds)
+        if not self._suspects:
+            return
+        self._table.require_unchanged(self._definitions)
+        groups: dict[tuple[str, _Bounds, Kind | None], dict[RowId, Verdict]] = collections.defaultdict(dict)
+        for (member, row), verdict in self._suspects.close(self._readers).items():
+            kind = _kind(verdict, Kind.ROWS_MISSING, Kind.ROWS_EXTRA, Kind.ROWS_DIFFER) if verdict.columns else None
+            groups[member, found_in[row], kind][row] = verdict
+        for (member, bounds, kind), rows in groups.items():
+            if kind is None:
+                self._add_gap(Reason.CHANGING, "some rows change all the time", member, bounds)
+            else:
+                self._add_difference(kind, rows, member, bounds)
+
+    def _leave_out_hopeless(self) -> None:
+        for name in list(self._readers):
+            if sum(one.rows for one in self._table.differences if one.member == name) >= DIFFERENT_ROWS_MAX:
+                self._add_gap(Reason.TOO_MANY, "too many rows differ before this range", name, (self._after, None))
+                del self._readers[name]
+        if self._members.primary not in self._readers:
+            self._readers.clear()
+
+    def _add_difference(self, kind: Kind, rows: Mapping[RowId, Verdict], member: str, bounds: _Bounds) -> None:
+        keys = tuple(map(self._order.text, list(dict.fromkeys(key for key, _ in rows if key))[:_KEYS_SHOWN]))
+        places = sorted({at for verdict in rows.values() for at in verdict.columns})
+        names = tuple(self._columns[at].name for at in places if self._order.unique and kind is Kind.ROWS_DIFFER)
+        found = Difference(member, str(self._table.name), kind, self._range(bounds), len(rows), keys, names)
+        self._table.differences.append(found)
+
+    def _give_up(self, slow: _TooSlow, bounds: _Bounds) -> None:
+        how = "even for a single row" if self._order.unique else "and no index cuts this range into smaller ones"
+        self._add_gap(Reason.TOO_SLOW, f"{slow}, {how}", slow.member, bounds)
+
+    def _add_gap(self, reason: Reason, text: str, member: str, bounds: _Bounds) -> None:
+        self._table.unsettled.append(Gap(reason, text, member, str(self._table.name), self._range(bounds)))
+
+    def _range(self, bounds: _Bounds) -> KeyRange:
+        return KeyRange(*(self._order.text(key) if key else None for key in bounds))
+
+
+def _kind(verdict: Verdict, missing: Kind, extra: Kind, differs: Kind) -> Kind:
+    return missing if verdict.has is None else extra if verdict.expected is None else differs
