@@ -58,6 +58,8 @@ def logged_state(config_path: Path) -> ClusterState:
     directory = Path(settings.directory)
     try:
         log = incarnation.log_directory(directory, incarnation.current(directory))
+        if not log.exists():  # no controller has run since `join_with_empty_log`
+            return ClusterState()
         with tempfile.TemporaryDirectory(dir=directory, prefix=".log-") as copy:
             shutil.copytree(log, copy, dirs_exist_ok=True)
             wal, recovered = Wal.open(Path(copy), cluster_id=settings.cluster_id, node_id=settings.node)

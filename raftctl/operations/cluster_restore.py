@@ -210,6 +210,10 @@ class ClusterRestore:
         answers = api_of(self._cluster).fetch_all(members, "/v1/member", FIRST_CALL_SECONDS, MemberFacts)
         return [answer for answer in answers.values() if not isinstance(answer, str)]
 
+    def _choose_primary(self, earlier: str = "") -> str:
+        base = self.plan.route.base
+        return rules.choose_primary(self._state, self._seen, base.member if base.needs_keys else earlier)
+
     def _begin(self) -> None:
         state, controllers = self._state, self._controllers()
         check_passwords_in_use(self._cluster, controllers, self._secrets)
@@ -219,8 +223,7 @@ class ClusterRestore:
             text, hint = "the hosts differ in raftctl's version or passwords", "run `raftctl bootstrap`"
             raise RefusedError(text, reason="hosts-differ", hint=hint)
         self.plan = self._run(PlanRestore(target=self._target), rules.choose_primary(state, self._seen))
-        base = self.plan.route.base
-        primary = rules.choose_primary(state, self._seen, base.member if base.needs_keys else "")
+        primary = self._choose_primary()
         self._mark = Mark(
             command=self._command, incarnation=state.incarnation, branch=random.token_hex(4), primary=primary
         )
@@ -235,8 +238,8 @@ class ClusterRestore:
         if mark.command != self._command:
             text = "a restore to another point has begun to replace the data"
             raise RefusedError(text, reason="restore-unfinished", hint=f"finish it first: `{mark.command}`")
-        self._mark = replace(mark, primary=rules.choose_primary(self._state, self._seen, mark.primary))
         self.plan = from_json(mark.plan.encode(), Plan)
+        self._mark = replace(mark, primary=self._choose_primary(mark.primary))
         self.warnings.append("this finishes an interrupted restore, which has given up the old data already")
 
     # --- while there is a way back ---------------------------------------------------------------------

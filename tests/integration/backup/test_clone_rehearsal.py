@@ -1,0 +1,24 @@
+"""A restore learns before its point of no return whether MySQL would refuse the CLONE."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftctl.errors import MySQLError
+from raftctl.mysql.restoring import rehearse_clone
+from tests.support.mysql_members import executed, start_members
+
+pytestmark = pytest.mark.mysql
+
+
+def test_a_rehearsal_compares_the_servers_and_changes_nothing(mysqld_factory, tmp_path):
+    db1, db2 = start_members(mysqld_factory, "db1", "db2")
+    before = executed(db2)
+    with db2.admin() as recipient, db1.root() as donor:
+        donor.execute("CREATE DATABASE only_there")
+        rehearse_clone(recipient, db1.as_source_of(db2), tmp_path)
+        donor.execute("SET GLOBAL character_set_server = latin1")
+        with pytest.raises(MySQLError) as refused:
+            rehearse_clone(recipient, db1.as_source_of(db2), tmp_path)
+    assert refused.value.code == 3867  # ER_CLONE_CONFIG
+    assert executed(db2) == before
