@@ -9,12 +9,14 @@ import enum
 import math
 from collections.abc import Iterable, Sequence
 
+from raftctl.client.wording import backup_text
 from raftctl.cluster.facts import MySQLState
 from raftctl.errors import UsageError
 from raftctl.status.catalogue import Topic
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
 
 TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
+_BROAD = (Topic.ALL, Topic.AVAILABILITY)
 
 
 class Level(enum.IntEnum):
@@ -99,10 +101,12 @@ def judge(
 ) -> CheckResult:
     """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
     problems = list(_issues(status, topic))
-    if topic in (Topic.ALL, Topic.QUORUM):
+    if topic in (*_BROAD, Topic.QUORUM):
         problems += _thin_quorum(status)
-    if topic in (Topic.ALL, Topic.LAG):
+    if topic in (*_BROAD, Topic.LAG):
         problems += _lagging(status, warning, critical, unknown_is_problem=topic is Topic.LAG)
+    if topic is Topic.BACKUP and status.backup is None and status.quorum.ok:
+        problems.append((Level.WARNING, "backups are off: set backup.repository, and run `raftctl bootstrap`"))
     problems.sort(key=lambda problem: -problem[0])
     level = max((found for found, _ in problems), default=Level.OK)
     texts = [text for _, text in problems[:TEXTS_MAX]]
@@ -118,7 +122,7 @@ def _issues(status: ClusterStatus, topic: Topic) -> Iterable[tuple[Level, str]]:
         if issue.code is IssueCode.REPLICA_LAGGING:  # -w and -c decide about lag
             continue
         lacks_quorum = issue.code in (IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN)
-        if lacks_quorum or topic in (Topic.ALL, *issue.code.entry.topics):
+        if lacks_quorum or issue.code.entry.belongs_to(topic):
             level = Level.CRITICAL if lacks_quorum or issue.code.critical else Level.WARNING
             yield level, f"{issue.member}: {issue.text}" if issue.member else issue.text
 
@@ -164,10 +168,13 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
             return f"largest lag {max(_lags(status).values(), default=0.0):.1f} s"
         case Topic.CONTROLLERS:
             return f"{_controllers(status)} of {len(status.members)} controllers answer"
+        case Topic.BACKUP if status.backup:
+            return backup_text(status.backup)
         case _:
+            backup = f"; {backup_text(status.backup)}" if status.backup and topic is Topic.ALL else ""
             return (
                 f"primary {status.primary}, quorum {quorum.reachable}/{quorum.voters}, "
-                f"can lose {status.failures_tolerated} of its members{vip}"
+                f"can lose {status.failures_tolerated} of its members{vip}{backup}"
             )
 
 
@@ -188,7 +195,7 @@ def _controllers(status: ClusterStatus) -> int:
 def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Range) -> Iterable[str]:
     """Yield the values as label=value[unit];warning;critical;min;max."""
     quorum = status.quorum
-    every = topic is Topic.ALL
+    every = topic in _BROAD
     if every or topic is Topic.QUORUM:
         yield f"voters={quorum.reachable};;{quorum.required}:;0;{quorum.voters}"
         yield f"failures_tolerated={status.failures_tolerated};;;0"
@@ -203,6 +210,9 @@ def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Ran
             yield f"{name}_lag={lag:.3f}s;{warning};{critical};0"
     if every or topic is Topic.CONTROLLERS:
         yield f"controllers={_controllers(status)};;;0;{len(status.members)}"
+    if status.backup and topic in (Topic.ALL, Topic.BACKUP):
+        behind = status.backup.archive_lag_seconds
+        yield f"archive_behind={'U' if behind is None else f'{behind:.3f}s'};;;0"  # NAME_lag is a member's
 
 
 def _or_unknown(value: int | None) -> str:
