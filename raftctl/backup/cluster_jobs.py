@@ -83,18 +83,36 @@ def _require_room_for(conn: Connection, size: int) -> None:
     require_room(Path(variables.read(conn, "datadir")), size - innodb_bytes(conn))
 
 
-class IsForeign(Job[bool], frozen=True, kw_only=True):
-    """Whether the repository refuses the transactions of this cluster."""
+class Standing(msgspec.Struct, frozen=True):
+    """`is_foreign`: the repository refuses this cluster's transactions. `has_gap`: it could not restore them."""
 
+    is_foreign: bool = False
+    has_gap: bool = False
+
+
+class JudgeArchive(Job[Standing], frozen=True, kw_only=True):
     order: Order
 
-    def run(self, site: Site, progress: Progress) -> bool:
+    def run(self, site: Site, progress: Progress) -> Standing:
+        progress("reading the repository", None)
+        catalog = site.repository.catalog()
+        try:
+            history = catalog.history_for(self.order, time.time())
+        except ForeignRepository:
+            return Standing(is_foreign=True)
+        return Standing(has_gap=not history.snapshot or catalog.summary(history.history).reaches_back is None)
+
+
+class TryWriting(Job[None], frozen=True, kw_only=True):
+    """Refuse a repository that takes no writes. restic's lock is one, and leaves nothing behind."""
+
+    def run(self, site: Site, progress: Progress) -> None:
         progress("reading the repository", None)
         try:
-            site.repository.catalog().history_for(self.order, time.time())
-        except ForeignRepository:
-            return True
-        return False
+            site.repository.restic.run("write to", "cat", "config")
+        except RefusedError as error:
+            if error.reason != "locked":  # by a lost host, perhaps: `put` deals with that
+                raise
 
 
 class Build(Job[None], frozen=True, kw_only=True):
@@ -120,14 +138,14 @@ class Build(Job[None], frozen=True, kw_only=True):
             if not self.is_rehearsed:
                 progress("checking that mysqld can take the copy", None)
                 with _donor(site, aside, route) as (_, donor):
-                    _rehearse(site, donor, aside.directory)
+                    _rehearse(site, donor)
 
 
-def _rehearse(site: Site, donor: Source, existing: Path) -> None:
+def _rehearse(site: Site, donor: Source) -> None:
     try:
         with site.connect() as conn:
             retry(
-                lambda: restoring.rehearse_clone(conn, donor, existing),
+                lambda: restoring.rehearse_clone(conn, donor),
                 MySQLError,
                 timeout=_REHEARSAL_SECONDS,
                 every=3.0,

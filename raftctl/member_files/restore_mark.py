@@ -15,7 +15,7 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     """The restore that `command` has begun in this `incarnation` of the Raft log. The next log will have `branch`.
 
     `plan`: as JSON, from the point of no return on. `installed`: the UUID of the server that has the restored data.
-    `notes`: what to tell the operator at the end."""
+    `attempted`: the highest incarnation that a host may have got. `notes`: what to tell the operator at the end."""
 
     command: str = "raftctl restore"
     incarnation: int = 0
@@ -23,6 +23,7 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     primary: str = ""
     plan: str = ""
     installed: str = ""
+    attempted: int = 0
     notes: tuple[str, ...] = ()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Final
 
 from raftctl.errors import MySQLError
@@ -12,7 +11,8 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.replication.replica import Source
 
-_DIRECTORY_EXISTS: Final = 1007  # ER_DB_CREATE_EXISTS
+_NOWHERE: Final = "/proc/raftctl"  # nobody can create this directory
+_CANNOT_CREATE: Final = 1006  # ER_CANT_CREATE_DB
 # CLONE compares the first three. With another value of the last, mysqld does not start on the data.
 _AS_THE_RECIPIENT: Final = (
     *("character_set_server", "collation_server", "character_set_filesystem"),
@@ -35,20 +35,20 @@ def donor_options(conn: Connection) -> list[str]:
     return [f"--{name}={variables.read(conn, name)}" for name in _AS_THE_RECIPIENT]
 
 
-def rehearse_clone(conn: Connection, donor: Source, existing: Path) -> None:
+def rehearse_clone(conn: Connection, donor: Source) -> None:
     """Prove that this server can CLONE from `donor`, and copy nothing.
 
-    MySQL logs in and compares the two servers before it notices that the directory `existing` is in the way."""
+    MySQL logs in and compares the two servers before it tries to create the directory."""
     conn.execute("SET GLOBAL clone_valid_donor_list = %s, GLOBAL clone_ssl_ca = NULL", (f"{donor.host}:{donor.port}",))
     try:
         erase(
             conn,
             clear(NOTHING),
             "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s DATA DIRECTORY = %s REQUIRE SSL",
-            (donor.user, donor.host, donor.port, donor.password, str(existing)),
+            (donor.user, donor.host, donor.port, donor.password, _NOWHERE),
         )
     except MySQLError as error:
-        if error.code != _DIRECTORY_EXISTS:
+        if error.code != _CANNOT_CREATE:
             raise
 
 

@@ -11,7 +11,6 @@ last: as long as that one waits, nobody has written, and every step may be repea
 
 from __future__ import annotations
 
-import contextlib
 import secrets as random
 import time
 from collections.abc import Callable
@@ -86,21 +85,20 @@ class ClusterRestore:
         self.warnings: list[str] = []
         progress("asking every host", None)
         earlier = self._survey()
-        marks = (*self._released.values(), *self._holds.values())
-        opened = [one for one in marks if one.plan and (one.branch, one.command) == (self._state.branch, self._command)]
         if earlier:
             self._resume(earlier)
-        elif opened:
+        elif opened := rules.opened(self._state, self._command, self._holds.values(), self._released.values()):
             note = "this has only finished an earlier restore to that point. To restore anew, run the command again"
-            self._mark = replace(opened[0], primary=self._state.last_primary, notes=(*opened[0].notes, note))
-            self.plan: Plan = from_json(self._mark.plan.encode(), Plan)
+            self._mark = replace(opened, primary=self._state.last_primary, notes=(*opened.notes, note))
+            self.plan: Plan = (
+                from_json(opened.plan.encode(), Plan) if opened.plan else self._run(PlanRestore(target=target))
+            )
             self._is_open = True
         else:
             try:
                 self._begin()
             except RaftctlError as error:
-                if files := [f"{name}:{self._hosts[name].directory}/{HOLD.name}" for name in sorted(self._holds)]:
-                    error.add_note(f"an earlier restore holds controllers. To cancel it, delete {', '.join(files)}")
+                self._say_held(error)
                 raise
 
     @property
@@ -109,7 +107,10 @@ class ClusterRestore:
 
     @property
     def notes(self) -> list[str]:
-        return [*self._mark.notes, *(f"{name} gets the restored data when it is back" for name in self._away)]
+        return [
+            *self._mark.notes,
+            *(f"{name} lacks the restored data: when it is back, see `raftctl status`" for name in self._away),
+        ]
 
     @property
     def _away(self) -> list[str]:
@@ -118,7 +119,7 @@ class ClusterRestore:
     def steps(self) -> list[Step]:
         wait = Step(self._wait, "waiting for the members", plan=["wait until all members have the restored data"])
         if self._is_open:
-            return [Step(self._release), wait]
+            return [Step(self._drop_stale_logs), Step(self._release), wait]
         route, is_stopped = self.plan.route, bool(self._mark.plan)
         build = (
             f"build the data of {timestamp(self.plan.time)} on {self.primary}, from the base backup "
@@ -135,6 +136,8 @@ class ClusterRestore:
         return [
             *(() if is_stopped else before),
             Step(self._hold if is_stopped else self._pass_return, is_final=True, undo=self._say_unfinished),
+            Step(self._end_group),
+            Step(self._build_again, is_done=lambda: not is_stopped or self._is_installed()),
             Step(self._install, f"replacing the data of {self.primary}", plan=[install], is_done=self._is_installed),
             Step(self._give_up_others, "giving up the data of the other members"),
             Step(self._continue_log, "continuing the Raft log", plan=[reopen]),
@@ -228,10 +231,9 @@ class ClusterRestore:
             command=self._command, incarnation=state.incarnation, branch=random.token_hex(4), primary=primary
         )
         self._run(jobs.CheckFit(route=self.plan.route))
-        self._is_foreign = self._run(jobs.IsForeign(order=self._order(self._written.gtids)))
-        self.warnings += rules.losses(
-            state, self.plan, self._written, is_foreign=self._is_foreign, is_latest=self._is_latest
-        )
+        archive = self._run(jobs.JudgeArchive(order=self._order(self._written.gtids)))
+        self._is_foreign = archive.is_foreign
+        self.warnings += rules.losses(state, self.plan, self._written, archive, is_latest=self._is_latest)
         self.warnings += [f"{name} does not answer, and keeps the old data until it is back" for name in self._away]
 
     def _resume(self, mark: Mark) -> None:
@@ -240,6 +242,8 @@ class ClusterRestore:
             raise RefusedError(text, reason="restore-unfinished", hint=f"finish it first: `{mark.command}`")
         self.plan = from_json(mark.plan.encode(), Plan)
         self._mark = replace(mark, primary=self._choose_primary(mark.primary))
+        if not self._is_installed():
+            self._run(jobs.CheckFit(route=self.plan.route))
         self.warnings.append("this finishes an interrupted restore, which has given up the old data already")
 
     # --- while there is a way back ---------------------------------------------------------------------
@@ -250,8 +254,15 @@ class ClusterRestore:
             # Neither a backlog nor a repository that refuses writes is to show only when the cluster has stopped.
             self._archive_on([self.primary, *sorted(self._seen.keys() - {self.primary})], jobs.Archive())
             self._move_on()
+        else:
+            self._run(jobs.TryWriting())
 
-    def _discard_unfinished(self, _: BaseException) -> None:
+    def _say_held(self, error: BaseException) -> None:
+        if files := [f"{name}:{self._hosts[name].directory}/{HOLD.name}" for name in sorted(self._holds)]:
+            error.add_note(f"an earlier restore holds controllers. To cancel it, delete {', '.join(files)}")
+
+    def _discard_unfinished(self, error: BaseException) -> None:
+        self._say_held(error)
         self._run(jobs.Discard(unless_built=True))
 
     def _move_on(self) -> None:
@@ -282,25 +293,32 @@ class ClusterRestore:
 
     def _go_on_as_before(self, error: BaseException) -> None:
         self._on_each(lambda one: one.remove(HOLD.name))
+        self._holds = {}
         error.add_note("no data were changed, and the controllers let the cluster go on")
 
     def _archive(self) -> None:
         """Archive every acknowledged write, unless the plan has said that this is impossible."""
-        for _ in Deadline(self._timeout).tries(0.5):  # fencing may have killed a mysqld
+        for deadline in Deadline(self._timeout).tries(0.5):  # fencing may have killed a mysqld
             seen = self._observe()
             now = rules.written(self._state, seen)
             holders = [name for name in sorted(seen) if now.gtids <= seen[name].gtid_executed]
-            if not self._written.is_all or (now.is_all and holders and self.primary in seen):
+            is_strict = self._written.is_all or now.is_all  # the primary may have come back
+            is_ready = now.is_all and holders and self.primary in seen
+            if is_ready if is_strict else deadline.has_passed or not rules.still_applies(self._state, seen):
                 break
         else:
             text = "no member that answers is known to have applied every acknowledged write"
             raise RefusedError(text, reason="not-archived", hint="see `raftctl status`")
         holders.sort(key=lambda name: name != self._state.last_primary)
-        with contextlib.nullcontext() if self._written.is_all else contextlib.suppress(RefusedError):
+        try:
             self._archive_on(holders, jobs.Archive(order=self._order(now.gtids), is_salvage=not now.is_all))
+        except RefusedError as error:
+            if is_strict:
+                raise
+            self._mark = replace(self._mark, notes=(str(error),))
         self._move_on()
         secured = self.plan.route.gtids if self._is_latest else now.gtids
-        if self._written.is_all and (left := (now.gtids | rules.written(self._state, self._observe()).gtids) - secured):
+        if is_strict and (left := (now.gtids | rules.written(self._state, self._observe()).gtids) - secured):
             text = f"the restore would lose transactions that its plan does not name: {left}"
             raise RefusedError(text, reason="not-archived", hint="run the same command again")
 
@@ -329,12 +347,23 @@ class ClusterRestore:
         proof = self._mark.installed, self.plan.route.gtids
         return seen is not None and (seen.server_uuid, seen.gtid_executed) == proof
 
+    def _end_group(self) -> None:
+        """It would elect a writable primary when it loses the present one, so that one goes last."""
+        groups = {name: seen.group for name, seen in self._observe().items() if seen.group and seen.group.members}
+        for name in sorted(groups, key=lambda name: groups[name].is_primary):
+            self._hosts[name].restart_mysqld()
+        on_all(RestoredHost.keep_clients_out, [self._hosts[name] for name in groups])
+
+    def _build_again(self) -> None:
+        """The copy may be gone, or its host. No rehearsal can protect data that are given up already."""
+        has_begun = self._hosts[self.primary].has_given_up()
+        self._run(jobs.Build(plan=self.plan, is_rehearsed=has_begun))
+
     def _install(self) -> None:
         primary, route = self._hosts[self.primary], self.plan.route
         self._run(
             jobs.BeginHistory(lineage=replace(self._order(GTIDSet()).lineage, branch=self._mark.branch), route=route)
         )
-        self._run(jobs.Build(plan=self.plan, is_rehearsed=True))  # only if the copy is gone, or its host
         services_of(primary.host).stop(Unit.WATCHDOG, timeout=HOST_SECONDS)  # CLONE turns super_read_only off
         primary.give_up_data()
         primary.forget_transactions()
@@ -342,7 +371,7 @@ class ClusterRestore:
         if installed.server_uuid == self._seen[self.primary].server_uuid:
             raise HostError(f"{self.primary} has kept its server UUID", hint=f"see `raftctl logs {self.primary}`")
         primary.write(scheduled_events.FILE.name, to_json(installed.events.known))
-        notes = []
+        notes = list(self._mark.notes)
         if names := ", ".join(installed.events.undecided):
             notes.append(f"these events may have been disabled, or have run: {names}. Enable those that must run")
         try:
@@ -351,17 +380,19 @@ class ClusterRestore:
             notes.append(
                 f"{self._cluster.admin.user} cannot log in with the inventory's password: use that of the backup"
             )
-        self._store(replace(self._mark, installed=installed.server_uuid, notes=tuple(notes)))
+        self._store(replace(self._mark, installed=installed.server_uuid, notes=tuple(dict.fromkeys(notes))))
 
     def _give_up_others(self) -> None:
         others = [one for name, one in self._hosts.items() if one.host.has_mysql and name != self.primary]
+        self._seen |= self._observe()
         on_all(RestoredHost.give_up_data, others)
         on_all(RestoredHost.forget_transactions, [one for one in others if one.name in self._seen])
         self._run(jobs.Discard())
 
     def _continue_log(self) -> None:
         ends: dict[str, LogEnd] = self._on_each(lambda one: from_json(run_on_host(one.host, "log-end"), LogEnd))
-        later = max(end.incarnation for end in ends.values()) + 1
+        later = max(self._mark.attempted, *(end.incarnation for end in ends.values())) + 1
+        self._store(replace(self._mark, attempted=later))  # a host that is lost now must not share the number
         donor, incarnation = choose_log_donor(ends, target=self.primary, incarnation=later)
         command = ForceMembers(
             at_ms=int(time.time() * 1000),
@@ -377,6 +408,11 @@ class ClusterRestore:
         run_on_host(self._hosts[donor].host, "become-sole-voter", data=to_json(command))  # first: one log must remain
         join = "join-with-empty-log", str(incarnation), command.branch
         self._on_each(lambda one: one.name == donor or run_on_host(one.host, *join))
+
+    def _drop_stale_logs(self) -> None:
+        """A host that has missed the end may be the only voter and the primary in the log of an earlier attempt."""
+        for name in self._holds:
+            run_on_host(self._hosts[name].host, "join-with-empty-log", str(self._state.incarnation), self._state.branch)
 
     def _release(self) -> None:
         if not (self._is_open or self._is_installed()):

@@ -74,6 +74,7 @@ class RestoredHost:
 
     def release(self) -> None:
         """Let the controller go on."""
+        self.remove(pre_start_protocol.OPEN)  # rule R9 must hold at the next crash
         for unit in units_of(self.host):
             services_of(self.host).unmask(unit, timeout=HOST_SECONDS)  # after an interrupted `force-members`
             services_of(self.host).start(unit, timeout=HOST_SECONDS)
@@ -118,13 +119,25 @@ class RestoredHost:
         self.write(clone_mark.FILE, to_stored(clone_mark.Mark(donor="")))
         self.write(pre_start_protocol.NEW_UUID, b"")
         self.remove(*(file.name for file in _ABOUT_OLD_DATA))
+        self.restart_mysqld()
+
+    def has_given_up(self) -> bool:
+        return reach(self.host).read_file(f"{self.directory}/{clone_mark.FILE}") is not None
+
+    def restart_mysqld(self) -> None:
+        self.write(pre_start_protocol.OPEN, b"")  # no controller would answer the pre-start check
         kill_mysqld(self.host, timeout=HOST_SECONDS)
         with contextlib.suppress(HostError):  # somebody may have masked it
             services_of(self.host).start(Unit.MYSQLD, timeout=HOST_SECONDS)
 
-    def forget_transactions(self) -> None:
-        """After `give_up_data`: delete relay logs and GTIDs, which the controller would save or repair as errant."""
+    def keep_clients_out(self) -> None:
+        """Wait until mysqld has started."""
         with retry(self._log_in, MySQLError, timeout=RESTART_SECONDS_MAX) as conn:
             fencing.set_offline(conn, timeout=HOST_SECONDS)
+
+    def forget_transactions(self) -> None:
+        """After `give_up_data`: delete relay logs and GTIDs, which the controller would save or repair as errant."""
+        self.keep_clients_out()
+        with self._log_in() as conn:
             restoring.forget_channels(conn, timeout=RESTART_SECONDS_MAX)
             reset_binary_logs(conn, timeout=RESTART_SECONDS_MAX)

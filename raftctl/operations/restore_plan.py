@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from raftctl.backup.catalog import timestamp
+from raftctl.backup.cluster_jobs import Standing
 from raftctl.backup.restore import Plan, Target
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.gtid import GTIDSet
@@ -38,7 +39,16 @@ def past_return(state: ClusterState, present: Collection[str], holds: Mapping[st
         return state.incarnation == mark.incarnation and set(state.sync_set) & set(present) <= waiting
 
     marks = [mark for mark in holds.values() if mark.plan and is_current(mark)]
-    return max(marks, key=lambda mark: bool(mark.installed), default=None)
+    return max(marks, key=lambda mark: (mark.attempted, bool(mark.installed)), default=None)
+
+
+def opened(state: ClusterState, command: str, holds: Collection[Mark], released: Collection[Mark]) -> Mark | None:
+    """Return the restore by this command after which the cluster has gone on. A repeat must not give up those writes.
+
+    Either its command did not see the end, or a host has missed it. Ask `past_return` first."""
+    marks = [mark for mark in released if mark.branch == state.branch]
+    marks += [mark for mark in holds if mark.incarnation < state.incarnation]
+    return next((mark for mark in marks if mark.command == command), None)
 
 
 def require_enough(state: ClusterState, absent: Mapping[str, str], *, is_stopped: bool) -> None:
@@ -90,21 +100,29 @@ def written(state: ClusterState, seen: Seen) -> Written:
     return Written(max(left, key=GTIDSet.count, default=GTIDSet()), is_all=False)
 
 
-def losses(state: ClusterState, plan: Plan, now: Written, *, is_foreign: bool, is_latest: bool) -> Iterator[str]:
+def still_applies(state: ClusterState, seen: Seen) -> bool:
+    """Whether a member works on transactions that it may have acknowledged. Only applied ones can be archived."""
+    behind = [one for name, one in seen.items() if name in state.sync_set and one.holds != one.gtid_executed]
+    return any((one.channel and one.channel.applier_running) or (one.group and one.group.members) for one in behind)
+
+
+def losses(state: ClusterState, plan: Plan, now: Written, archive: Standing, *, is_latest: bool) -> Iterator[str]:
     """Say what the restore gives up."""
     yield from plan.warnings
-    if is_foreign:
+    if archive.is_foreign:
         yield (
             f"all that {state.cluster} has now ({now.gtids.count()} transactions) is lost for good: it cannot be "
             "archived, because the repository belongs to an earlier cluster"
         )
     elif not now.is_all:
         yield "the primary's data cannot be read, so acknowledged writes that are not archived may be lost for good"
+    if archive.has_gap:
+        yield "no backup leads to the present data, so they are lost for good. `raftctl backup create` would keep them"
     if not is_latest:
-        later = plan.left_out if is_foreign else plan.left_out | (now.gtids - plan.route.gtids)
+        later = plan.left_out if archive.is_foreign else plan.left_out | (now.gtids - plan.route.gtids)
         yield (
             f"all writes after {timestamp(plan.time)} are given up, also changes of accounts: {later.count()} "
-            "transactions so far. The repository keeps them for the time of backup.keep"
+            "transactions so far. What the repository has of them stays for the time of backup.keep"
         )
     yield (
         "lost for good: errant transactions, rows written with sql_log_bin = 0 since the base backup, rows of tables "

@@ -14,6 +14,7 @@ import time
 import pytest
 
 from raftctl.backup.catalog import timestamp
+from raftctl.bootstrap.on_host import run_on_host
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
@@ -135,6 +136,10 @@ def test_it_goes_back_before_a_mistake_and_then_to_what_it_gave_up(backed_up):
         write(stage, "INSERT INTO app.t VALUES (3)")
         last_moment, old = timestamp(time.time()), stage.executed(stage.status().primary)
         go_on()
+        go_on = until("giving up the data")
+        for member in with_mysql(stage):  # a group must not have elected anybody
+            assert column(stage, member, "SELECT @@super_read_only") == {1}
+        go_on()
         said = until()
         assert command.wait() == 0, said
     assert stage.status().durability.required_acks == 1
@@ -169,7 +174,7 @@ def test_the_cluster_goes_on_if_its_last_writes_cannot_be_archived(backed_up):
 
 def test_latest_loses_no_write_however_often_it_is_killed(backed_up):
     stage, _ = backed_up
-    kept = rows(stage)
+    primary, kept = stage.healthy_primary(), rows(stage)
     with stage.writing() as writer:
         kill_at(stage, "replacing the data", "--latest")
         for member in with_mysql(stage):
@@ -185,8 +190,15 @@ def test_latest_loses_no_write_however_often_it_is_killed(backed_up):
         for words in ("installing the copy", "continuing the Raft log", "releasing the controllers"):
             kill_at(stage, words, "--latest")
             assert not any(map(stage.takes_a_write, with_mysql(stage)))
+        away = next(  # one with an empty Raft log
+            host.name
+            for host in stage.cluster.inventory.hosts
+            if host.name != primary and not json.loads(run_on_host(host, "log-end"))["last_index"]
+        )
+        stage.sandbox.kill(away, Target.HOST)
         kill_at(stage, "waiting for the members", "--latest")
         assert writer.wait_for(20, 90)
+        stage.sandbox.start(away, Target.HOST)
         incarnation = stage.status().incarnation
         run(stage, "restore", "--latest", "--yes")
     assert stage.status().incarnation == incarnation
@@ -214,7 +226,7 @@ def test_a_new_cluster_of_another_shape_is_restored_from_the_repository(engine, 
     with start_stage(namespaces=False, nodes=1, settings=settings(engine, tmp_path)) as lost:
         fill(lost)
         wait_archived(lost)
-    with start_stage(namespaces=False, witnesses=1, settings=settings(engine, tmp_path)) as stage:
+    with start_stage(namespaces=False, witnesses=2, settings=settings(engine, tmp_path)) as stage:
         run(stage, "member", "set", "db3", "role=async", "--yes")
         write(stage, "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (9)")
         run(stage, "restore", "--latest", "--yes")

@@ -11,14 +11,14 @@ from tests.support.mysql_members import executed, start_members
 pytestmark = pytest.mark.mysql
 
 
-def test_a_rehearsal_compares_the_servers_and_changes_nothing(mysqld_factory, tmp_path):
+def test_a_rehearsal_compares_the_servers_and_changes_nothing(mysqld_factory):
     db1, db2 = start_members(mysqld_factory, "db1", "db2")
     before = executed(db2)
     with db2.admin() as recipient, db1.root() as donor:
         donor.execute("CREATE DATABASE only_there")
-        rehearse_clone(recipient, db1.as_source_of(db2), tmp_path)
+        rehearse_clone(recipient, db1.as_source_of(db2))
         donor.execute("SET GLOBAL character_set_server = latin1")
         with pytest.raises(MySQLError) as refused:
-            rehearse_clone(recipient, db1.as_source_of(db2), tmp_path)
-    assert refused.value.code == 3867  # ER_CLONE_CONFIG
+            rehearse_clone(recipient, db1.as_source_of(db2))
+    assert refused.value.code == 3868  # ER_CLONE_CONFIG
     assert executed(db2) == before

@@ -11,7 +11,7 @@ from raftctl.cluster.state import Engine
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import RefusedError
 from raftctl.member_files.restore_mark import Mark
-from raftctl.operations.restore_plan import choose_primary, command_for, past_return, require_enough, written
+from raftctl.operations.restore_plan import choose_primary, command_for, opened, past_return, require_enough, written
 from tests.support.builders.planner_builders import a_replica, a_state, gtids
 
 ALL = ("db1", "db2", "db3")
@@ -46,6 +46,13 @@ def test_it_needs_a_majority_and_every_host_that_could_become_the_primary(state,
     with pytest.raises(RefusedError) as refused:
         require_enough(state, dict.fromkeys(absent, "down"), is_stopped=is_stopped)
     assert refused.value.reason == "host-needed"
+
+
+def test_a_repeat_gives_up_nothing_that_was_written_after_the_restore():
+    assert opened(AFTER, FINAL.command, [], [FINAL]) == FINAL
+    assert opened(AFTER, FINAL.command, [STOPPED], []) == STOPPED
+    assert opened(BEFORE, FINAL.command, [STOPPED], []) is None
+    assert opened(AFTER, "another command", [FINAL], [FINAL]) is None
 
 
 def test_other_hosts_may_be_away():
