@@ -158,9 +158,14 @@ class ClusterRestore:
             are_up = all(name in self._absent for name in self._away)  # an earlier attempt may have restarted some
             if are_up if self._holds else is_settled and (are_up or not self._released):
                 break
-        check_members(self._cluster, self._state.members)
+        self._check_members()
         rules.require_enough(self._state, self._absent, is_stopped=earlier is not None)
         return earlier
+
+    def _check_members(self) -> None:
+        """The roles are those of the Raft log, whatever the inventory says."""
+        listed, members = self._cluster.members(), self._state.members.items()
+        check_members(self._cluster, {name: replace(one, role=listed.get(name, one).role) for name, one in members})
 
     def _ask_hosts(self) -> None:
         self._hosts: dict[str, RestoredHost] = {}
@@ -285,7 +290,7 @@ class ClusterRestore:
         self._hold()
         on_all(RestoredHost.fence, [one for one in self._hosts.values() if one.host.has_mysql])
         self._read_state()  # the copy may have taken hours
-        check_members(self._cluster, self._state.members)
+        self._check_members()
         rules.require_enough(self._state, self._absent, is_stopped=False)
         if self._state.incarnation != self._mark.incarnation or self._controllers():
             text = "a controller is still at work, or `force-members` has run meanwhile"
