@@ -277,7 +277,7 @@ class Catalog:
         lineage = order.lineage
         own = [one for one in self.histories.values() if lineage.continues(one.lineage)]
         if not own:
-            if not self._admits(lineage, order.executed):
+            if not self._admits(lineage, order.required):
                 raise ForeignRepository
             return self._after_loss(order) or History.new(lineage, order.epoch, order.kept, began=now)
         last = max(own, key=lambda one: (one.epoch, one.began))
@@ -303,14 +303,15 @@ class Catalog:
         survived = functools.reduce(GTIDSet.__and__, later) if later else None
         return self._child(parent.history, order, survived) if survived else None
 
-    def _admits(self, lineage: Lineage, executed: GTIDSet) -> bool:
+    def _admits(self, lineage: Lineage, founded_with: GTIDSet) -> bool:
+        """Later transactions prove nothing: a new MySQL group of the same name uses the same GTIDs."""
         current = self.current()
         if current is None or not self.bases():
             return True
         if any(lineage.is_same_cluster(one.lineage) for one in self.histories.values()):
             return True
         newest = self.newest(current.history)
-        return bool(newest) and newest <= executed  # raftctl was installed again on the same data
+        return bool(newest) and newest <= founded_with  # raftctl was installed again on the same data
 
     # --- retention -------------------------------------------------------------------------------------
 

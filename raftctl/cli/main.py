@@ -18,6 +18,7 @@ from raftctl.cli.commands import backup, config, controller, generate, member, n
 from raftctl.cli.commands.bootstrap import bootstrap, doctor, playbooks
 from raftctl.cli.commands.change_primary import failover, switchover
 from raftctl.cli.commands.check import CheckCommand, check, unknown
+from raftctl.cli.commands.checksum import checksum
 from raftctl.cli.commands.explain import explain
 from raftctl.cli.commands.force_members import force_members
 from raftctl.cli.commands.history import history
@@ -123,6 +124,7 @@ app.command("force-members")(force_members)
 app.command("pause")(pause)
 app.command("resume")(resume)
 app.command("check", cls=CheckCommand)(check)
+app.command("checksum")(checksum)
 app.command("history")(history)
 app.command("logs")(logs)
 app.command("explain")(explain)

@@ -114,5 +114,6 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     may_copy: bool = False
     lost: GTIDSet = GTIDSet()
     changes: float = 0.0
+    required: GTIDSet = GTIDSet()  # as in the cluster state: at first, what the cluster was founded with
     survived: dict[int, GTIDSet] = {}
     summary: Summary | None = None

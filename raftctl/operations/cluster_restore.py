@@ -210,7 +210,9 @@ class ClusterRestore:
 
     def _order(self, gtids: GTIDSet) -> Order:
         lineage = lineage_of(self._state, self._secrets.cluster_id)
-        return Order(lineage=lineage, epoch=self._state.epoch, executed=gtids, kept=gtids)
+        return Order(
+            lineage=lineage, epoch=self._state.epoch, executed=gtids, kept=gtids, required=self._state.required_gtids
+        )
 
     def _controllers(self) -> list[MemberFacts]:
         """Return the answers of those that are at work."""

@@ -60,6 +60,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         duties=frozenset(() if executed is None else duties),
         may_copy=not is_needed and me not in state.rebuilds,
         lost=functools.reduce(GTIDSet.__and__, lacking) if are_all_asked else GTIDSet(),
+        required=state.required_gtids,
         survived=_survived(state),
         changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
         summary=newest_summary(reports),

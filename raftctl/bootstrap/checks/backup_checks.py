@@ -106,6 +106,6 @@ def check_contents(cluster: str, servers: Mapping[str, ServerFacts]) -> Iterator
 def check_owner(cluster: str, catalog: Catalog, lineage: Lineage, executed: GTIDSet) -> Iterator[Finding]:
     """Warn if the archiver will refuse to write."""
     try:
-        catalog.history_for(Order(lineage=lineage, epoch=0, executed=executed), 0.0)
+        catalog.history_for(Order(lineage=lineage, epoch=0, executed=executed, required=executed), 0.0)
     except ForeignRepository as error:
         yield warning(cluster, "restore", str(error), f"once the cluster runs, {error.hint}")

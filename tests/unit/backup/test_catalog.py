@@ -181,8 +181,8 @@ def test_nothing_expires_while_a_snapshot_is_unreadable(life):
 @pytest.mark.parametrize("other", [{"cluster_id": "two"}, {"founded": 2}])
 def test_new_cluster_leaves_the_backups_of_an_earlier_one_alone_unless_it_has_its_data(life, other):
     with pytest.raises(ForeignRepository):
-        life.catalog.history_for(order(3, **other), life.now)
-    assert life.catalog.history_for(order(11, **other), life.now).history != life.name
+        life.catalog.history_for(order(11, **other), life.now)
+    assert life.catalog.history_for(replace(order(11, **other), required=gtids(10)), life.now).history != life.name
 
 
 def test_tags_keep_any_text(life):

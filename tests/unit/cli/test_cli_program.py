@@ -25,6 +25,7 @@ READING = {
     "status",
     "web",
     "check",
+    "checksum",
     "history",
     "logs",
     "notify test",

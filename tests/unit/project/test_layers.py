@@ -39,6 +39,7 @@ MAY_IMPORT = {
     "runner": {"client", "hosts", "inventory"},
     "bootstrap": {*_DECISIONS, *_REACH, "backup", "runner", "controller", "tls", "socket_owner"},
     "operations": {*_DECISIONS, *_REACH, "backup", "runner", "bootstrap", "controller", "tls"},
+    "checksum": {"client", "cluster", "inventory", "mysql", "status"},
     "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
