@@ -225,6 +225,7 @@ def test_a_new_cluster_of_another_shape_is_restored_from_the_repository(engine, 
     """The new group has the old one's name, so its own transactions have the GTIDs of restored ones."""
     with start_stage(namespaces=False, nodes=1, settings=settings(engine, tmp_path)) as lost:
         fill(lost)
+        write(lost, *["INSERT INTO app.t VALUES (7)", "DELETE FROM app.t WHERE id = 7"] * 25)
         wait_archived(lost)
     with start_stage(namespaces=False, witnesses=2, settings=settings(engine, tmp_path)) as stage:
         run(stage, "member", "set", "db3", "role=async", "--yes")

@@ -56,8 +56,8 @@ def test_a_repeat_gives_up_nothing_that_was_written_after_the_restore():
 
 
 def test_other_hosts_may_be_away():
-    require_enough(AFTER, {"db3": "down"}, is_stopped=False)
-    require_enough(BEFORE, {"db1": "down"}, is_stopped=True)
+    assert require_enough(AFTER, {"db3": "down"}, is_stopped=False) is None
+    assert require_enough(BEFORE, {"db1": "down"}, is_stopped=True) is None
 
 
 def test_the_primary_stays_unless_it_is_down_or_another_member_has_the_keys():
