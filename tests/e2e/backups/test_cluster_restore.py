@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import json
 import os
+import shutil
 import signal
 import socket
 import sys
@@ -19,6 +20,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
 from raftctl.secret import Secret
+from raftctl.status.model import IssueCode
 from tests.support.backups import sandbox_settings
 from tests.support.program import start_program
 from tests.support.stage import CALM, start_stage
@@ -95,6 +97,13 @@ def assert_restored(stage, expected):
     assert not list(stage.sandbox.directory.glob("**/raftctl-restore"))
 
 
+def delete_kept_data(stage, member):
+    """A host that has missed the restore cannot know that its transactions are archived, and keeps them (rule R15)."""
+    stage.wait(lambda status: {one.code for one in status.issues} <= {IssueCode.DATA_KEPT}, f"{member} is rebuilt")
+    for path in stage.sandbox.directory.glob(f"{member}/state/kept/*-data"):
+        shutil.rmtree(path)
+
+
 @contextlib.contextmanager
 def restoring(stage, *target):
     """Yield the command, and a function that lets it run until it prints some words, or to its end."""
@@ -152,6 +161,7 @@ def test_it_goes_back_before_a_mistake_and_then_to_what_it_gave_up(backed_up):
     stage.sandbox.kill(away, Target.HOST)
     run(stage, "restore", "--to-time", last_moment, "--yes")
     stage.sandbox.start(away, Target.HOST)
+    delete_kept_data(stage, away)
     assert_restored(stage, {2, 3})
 
 
