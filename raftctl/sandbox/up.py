@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS
 from raftctl.bootstrap.run import TIMEOUT_SECONDS
 from raftctl.bootstrap.set_up import PreflightError
@@ -25,7 +26,7 @@ from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan, open_sandbox
 from raftctl.sandbox.layout import CLUSTER, Shape, exists, load, save
 from raftctl.sandbox.mysqld import write_private
-from raftctl.secret import Secret
+from raftctl.secret import Secret, derive_password
 from raftctl.status.model import ClusterStatus
 
 APPLICATION: Final = "app"  # name of the user and the database
@@ -81,6 +82,8 @@ def bring_up(
 
 def _create_application(sandbox: AnySandbox, cluster: ClusterInventory) -> None:
     password = secrets.token_urlsafe(18) + "-aA1"  # validate_password may want each kind of character
+    if backups := settings_for(cluster, None):  # so it still fits after a restore of another sandbox's accounts
+        password = derive_password(backups.password, APPLICATION).reveal()
     create_application(cluster, database=APPLICATION, user=APPLICATION, password=Secret(password))
     text = f"[client]\nuser={APPLICATION}\npassword={password}\ndatabase={APPLICATION}\n"
     write_private(sandbox.option_file, text)

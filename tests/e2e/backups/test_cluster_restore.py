@@ -235,14 +235,15 @@ def test_a_new_cluster_of_another_shape_is_restored_from_the_repository(engine, 
     """The new group has the old one's name, so its own transactions have the GTIDs of restored ones."""
     with start_stage(namespaces=False, nodes=1, settings=settings(engine, tmp_path)) as lost:
         fill(lost)
-        write(lost, *["INSERT INTO app.t VALUES (7)", "DELETE FROM app.t WHERE id = 7"] * 25)
         wait_archived(lost)
     with start_stage(namespaces=False, witnesses=2, settings=settings(engine, tmp_path)) as stage:
         run(stage, "member", "set", "db3", "role=async", "--yes")
         write(stage, "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (9)")
+        write(stage, *["INSERT INTO app.t VALUES (7)", "DELETE FROM app.t WHERE id = 7"] * 25)
         run(stage, "restore", "--latest", "--yes")
         write(stage, "INSERT INTO app.t VALUES (2)")
         assert_restored(stage, {1, 2})
+        assert stage.takes_a_write(stage.status().primary), "the sandbox's application can log in"
         assert not ALARMS & {entry.kind for entry in stage.history()}
         wait_archived(stage)
 
