@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 from raftctl.backup.aside import Mysqld, Progress
-from raftctl.backup.jobs import Job, explained
+from raftctl.backup.jobs import Hurry, Job, explained
 from raftctl.backup.restore import Target
 from raftctl.backup.site import Site
 from raftctl.bootstrap.backups import settings_for
@@ -168,7 +168,7 @@ class Places:
     def wait_for_archive(self, target: Target, progress: Progress) -> bool:
         """Wait until the archive has reached `target`, or the start of this command. False if that is not certain."""
         deadline = Deadline(self._options.timeout or self._interval_seconds + ROUND_SECONDS)
-        committed = None
+        committed, has_hurried = None, False
         for _ in deadline.tries(_POLL_SECONDS):
             is_fresh = self._reported.has_passed
             if (seen := self.look()) is None:
@@ -189,6 +189,9 @@ class Places:
                 committed = committed or primary.observation.gtid_executed
                 if summary and committed <= summary.archived:
                     return True
-            if is_fresh:
-                progress(f"waiting for the archive, which is written every {self._interval_seconds:g} s", None)
+            if is_fresh and not has_hurried and (target.time or 0.0) <= primary.backup.now:
+                has_hurried = True
+                progress("waiting for the archive", None)
+                with contextlib.suppress(RaftctlError):  # its next round comes anyway
+                    self.run(self.inventory.host(seen.state.primary), Hurry(), progress)
         return False

@@ -71,7 +71,7 @@ def test_the_next_machine_is_tried_if_it_could_do_better(places, reason, replica
 @pytest.mark.parametrize(
     ("target", "looks", "is_reached"),
     [
-        (Target(), [seen(archived=9), seen(archived=10, executed=20)], True),
+        (Target(), [seen(archived=8), seen(archived=9), seen(archived=10, executed=20)], True),
         (Target(time=8.0), [seen(archived=7), seen(archived=8)], True),
         (Target(before=gtids("A:8")), [seen(archived=7), seen(archived=8)], True),
         (Target(time=99.0), [seen()], False),
@@ -80,10 +80,11 @@ def test_the_next_machine_is_tried_if_it_could_do_better(places, reason, replica
     ],
 )
 def test_a_command_waits_for_the_archive_only_while_that_can_help(places, target, looks, is_reached):
-    left = iter(looks)
+    left, hurried = iter(looks), []
+    places.run = lambda place, *_: hurried.append(place.name)
     places.look = left.__next__
     assert places.wait_for_archive(target, silent) is is_reached
-    assert list(left) == []
+    assert (list(left), hurried) == ([], ["db1"] if len(looks) > 1 else [])
 
 
 def test_names_stay_text_through_both_shells(places):
