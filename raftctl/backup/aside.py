@@ -171,6 +171,15 @@ class Aside:
         with self.as_owner():
             init_file.unlink()
 
+    def has_server(self) -> bool:
+        """InnoDB locks its files."""
+        try:
+            with untrusted_files.opened(self.data / "mysql.ibd", owner=None) as descriptor:
+                fcntl.lockf(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
+
     def start_for_good(self, options: Sequence[str]) -> None:
         """Start a mysqld that outlives this process."""
         try:

@@ -166,6 +166,12 @@ def is_built(aside: Aside, route: Route) -> bool:
     return aside.read(aside.directory / _MARK) == _proof(route)
 
 
+def mark(aside: Aside, proven: Route | None) -> None:
+    """Record what the copy has, or that it is unfinished."""
+    with aside.new_file(aside.directory / _MARK) as file:
+        file.write(_proof(proven) if proven else b"{}")
+
+
 def _proof(route: Route) -> bytes:
     return msgspec.json.encode({"history": route.history, "gtid_executed": str(route.gtids)})
 
@@ -183,8 +189,7 @@ def build(
 
     `options`: further ones for mysqld. `then` runs on the proven copy. Raises RaftctlError and OSError."""
     aside.create()
-    with aside.new_file(aside.directory / _MARK) as mark:
-        mark.write(b"{}")
+    mark(aside, None)
     require_fit(route, aside.mysqld, aside.directory, options)
     _unpack(repository, route, aside, progress)
     progress("starting a server on the copy", None)
@@ -194,8 +199,7 @@ def build(
         _require_state(conn, route.gtids, "the restored copy")
         then(conn)
         progress("writing the copy to disk", None)
-    with aside.new_file(aside.directory / _MARK) as mark:
-        mark.write(_proof(route))
+    mark(aside, route)
 
 
 def advance(
@@ -209,16 +213,14 @@ def advance(
         return False
     if proof.get("history") != route.history or not route.base.gtids <= built <= route.gtids:
         return False
-    with aside.new_file(aside.directory / _MARK) as mark:
-        mark.write(b"{}")
+    mark(aside, None)
     pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - built)]
     with aside.running([*route.base.options, *_replay_options(route)]) as conn:
         _require_state(conn, built, "the earlier copy")
         _replay(repository, pieces, aside, conn, progress)
         _require_state(conn, route.gtids, "the restored copy")
         then(conn)
-    with aside.new_file(aside.directory / _MARK) as mark:
-        mark.write(_proof(route))
+    mark(aside, route)
     return True
 
 

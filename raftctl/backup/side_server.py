@@ -21,9 +21,11 @@ from raftctl.backup.programs import Child, in_memory
 from raftctl.backup.site import Site
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.waiting import wait_until
 
 _READ_ONLY: Final = ("--read-only=ON", "--super-read-only=ON", "--event-scheduler=OFF", "--server-id=0")
 _ELSEWHERE: Final = "name a new directory, for example in /var/tmp"
+_DYING_SECONDS: Final = 5.0  # for the server of a killed restore
 _NICE: Final = 10
 _OF_A_COPY: Final = re.compile(r"data|plugin|keys(\.backup)?|init\.sql|mysqld\.(err|pid|sock).*|raftctl-.*|#sql.*")
 
@@ -119,8 +121,10 @@ class RestoreInto(Job[None], frozen=True, kw_only=True):
             return
         with _borrowed(aside):
             restore.build(site.repository, self.route, aside, progress, options=self.options)
+            restore.mark(aside, None)  # until its server runs, the same command may begin again
         progress("starting the read-only server", None)
         aside.start_for_good([*self.route.base.options, *self.options, *_READ_ONLY])
+        restore.mark(aside, self.route)
 
 
 def _objection(aside: Aside, work_dir: Path) -> str:
@@ -158,6 +162,9 @@ def _claimed(aside: Aside) -> Iterator[int]:
         names = os.listdir(descriptor)  # noqa: PTH208 (the same directory that is locked)
         if names and not (restore.is_unfinished(aside) and all(map(_OF_A_COPY.fullmatch, names))):
             raise RefusedError(f"{aside.directory} is not empty", reason="not-empty", hint=_ELSEWHERE)
+        if names and not wait_until(lambda: not aside.has_server(), timeout=_DYING_SECONDS):
+            hint = f"use it at {aside.socket}, or stop the process in {aside.pid_file}"
+            raise RefusedError(f"a server runs in {aside.directory}", reason="directory-in-use", hint=hint)
         yield descriptor
     finally:
         os.close(descriptor)

@@ -125,9 +125,14 @@ def test_the_printed_command_takes_over_from_a_killed_one(lost, home):
     (copy / "notes").touch()
     assert refusal(*command) == "not-empty"
     (copy / "notes").unlink()
+    with paused_at("starting the read-only", *command) as running:
+        os.kill(running.pid, signal.SIGKILL)
+        running.wait()
 
     commands = value_of(*command)["commands"]
     assert refusal(*command) == "not-empty"
+    (copy / "raftctl-restore.json").write_text("{}")  # as if the command had died while the server started
+    assert refusal(*command) == "directory-in-use"
     root = Endpoint(user="root", password=Secret(""), unix_socket=f"{copy}/mysqld.sock")
     with connect(root, connect_timeout=30, timeout=30) as conn:
         assert conn.server_pid() == int((copy / "mysqld.pid").read_text())
