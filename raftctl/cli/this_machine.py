@@ -13,10 +13,10 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from raftctl.backup.aside import Mysqld
-from raftctl.backup.side_server import installed_mysqld, require_no_manifest
+from raftctl.backup.side_server import installed_mysqld
 from raftctl.client.selection import Selection
+from raftctl.hosts.local import cache_directory
 from raftctl.inventory.model import ClusterInventory
-from raftctl.mysql.connection.version import ServerVersion
 from raftctl.operations.backup_places import Places
 
 
@@ -27,9 +27,7 @@ def places_for(options: Selection, on: str | None) -> Places:
 
 def scratch_directory() -> Path:
     """Return a private one. It lasts if it can, because restic's cache saves time. Raises OSError."""
-    with contextlib.suppress(OSError, RuntimeError, ImportError):  # no home, or this is a member's host
-        from raftctl.sandbox.distribution import cache_directory
-
+    with contextlib.suppress(OSError, RuntimeError):  # no home
         directory = cache_directory().absolute() / "backup"
         # sudo may keep another user's HOME
         if next(path for path in directory.parents if path.exists()).stat().st_uid == os.geteuid():
@@ -50,21 +48,15 @@ def is_sandbox(cluster: ClusterInventory) -> bool:
 def _mysqld_for(cluster: ClusterInventory) -> Mysqld:
     if not is_sandbox(cluster):
         return installed_mysqld()
-    from raftctl.sandbox.distribution import find_or_fetch
+    from raftctl.cli import sandbox_programs
 
-    found = find_or_fetch()
-    require_no_manifest(found.mysqld[-1])
-    return Mysqld(
-        command=found.mysqld, version=ServerVersion(*found.version), owner=os.geteuid(), options=found.options
-    )
+    return sandbox_programs.mysqld()
 
 
 def client_command(cluster: ClusterInventory, program: str) -> list[str]:
     """Return how the DBA runs a client such as mysqldump. A socket is to follow."""
     if not is_sandbox(cluster):
         return [program, "--host=localhost", "--protocol=socket", f"--user={cluster.admin.user}"]
-    from raftctl.sandbox.distribution import find_or_fetch
+    from raftctl.cli import sandbox_programs
 
-    *loader, mysql = find_or_fetch().client_argv
-    # This machine's option files may hold the address and password of a real server.
-    return [*loader, str(Path(mysql).with_name(program)), "--no-defaults", "--user=root"]
+    return sandbox_programs.client(program)

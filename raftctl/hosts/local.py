@@ -19,6 +19,14 @@ from raftctl.inventory.model import PYTHON
 from raftctl.socket_owner import require_mysqld
 
 
+def cache_directory() -> Path:
+    """Return the first that is set: $RAFTCTL_CACHE, $XDG_CACHE_HOME/raftctl, ~/.cache/raftctl."""
+    if chosen := os.environ.get("RAFTCTL_CACHE"):
+        return Path(chosen)
+    base = os.environ.get("XDG_CACHE_HOME")
+    return (Path(base) if base else Path.home() / ".cache") / "raftctl"
+
+
 class LocalHost:
     """Runs everything as the current user. raftctl.hosts.base.Host has the details."""
 

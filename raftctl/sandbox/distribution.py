@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from raftctl.errors import HostError, MySQLError
+from raftctl.hosts.local import cache_directory
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.sandbox.apt import AptSource, Package, PrivateApt, Progress, ignore_progress, sources
 
@@ -70,14 +71,6 @@ class MySQLDistribution(msgspec.Struct, frozen=True):
             raise HostError(f"{datadir} is not empty", hint="choose another directory, or remove it first")
         shutil.copytree(self.template, datadir, dirs_exist_ok=True, symlinks=True)
         datadir.chmod(0o700)
-
-
-def cache_directory() -> Path:
-    """Return the first that is set: $RAFTCTL_CACHE, $XDG_CACHE_HOME/raftctl, ~/.cache/raftctl."""
-    if chosen := os.environ.get("RAFTCTL_CACHE"):
-        return Path(chosen)
-    base = os.environ.get("XDG_CACHE_HOME")
-    return (Path(base) if base else Path.home() / ".cache") / "raftctl"
 
 
 def find_or_fetch(progress: Progress = ignore_progress) -> MySQLDistribution:

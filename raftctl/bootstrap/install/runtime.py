@@ -40,7 +40,13 @@ COMMAND: Final = "/usr/bin/raftctl"  # a link to PROGRAM; cron, and sudo on RHEL
 PYTHON_MIN: Final = (3, 11)
 LOCK: Final = Path(__file__).with_name("libraries.txt")  # all libraries, also indirect ones; `make lock` writes it
 INSTALL_SECONDS: Final = 300.0
-_NOT_ON_HOSTS: Final = ("sandbox", "share", "cli/commands/sandbox.py", "cli/commands/demo.py")
+_NOT_ON_HOSTS: Final = (
+    "sandbox",
+    "share",
+    "cli/commands/sandbox.py",
+    "cli/commands/demo.py",
+    "cli/sandbox_programs.py",
+)
 _PIP_SECONDS: Final = 300.0
 _GLIBC_TAGS: Final = ("manylinux_2_34", "manylinux_2_28", "manylinux_2_17", "manylinux2014")
 
