@@ -25,9 +25,10 @@ from typing import Final, NamedTuple
 
 from raftctl.cli.confirmation import parse_settings
 from raftctl.errors import MySQLError
+from raftctl.hosts.local import cache_directory
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.sandbox.cluster import AnySandbox
-from raftctl.sandbox.distribution import MySQLDistribution, cache_directory, find_or_fetch
+from raftctl.sandbox.distribution import MySQLDistribution, find_or_fetch
 from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.mysqld import MySQLPlace, prepare
 from raftctl.sandbox.network import LOOPBACK, free_ports

@@ -14,8 +14,8 @@ import venv
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from raftctl.hosts.local import cache_directory
 from raftctl.sandbox.apt import AptSource, PrivateApt
-from raftctl.sandbox.distribution import cache_directory
 from raftctl.sandbox.network import free_ports
 from tests.bench.clients import Client, EtcdClient, LineClient
 from tests.support.builders.peer_certificates import write_certificates

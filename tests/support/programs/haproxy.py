@@ -18,8 +18,8 @@ from typing import NoReturn
 import pytest
 
 from raftctl.errors import HostError
+from raftctl.hosts.local import cache_directory
 from raftctl.sandbox import apt
-from raftctl.sandbox.distribution import cache_directory
 from raftctl.sandbox.network import free_ports
 from tests.support.program import run_program
 from tests.support.waiting import wait_until
