@@ -13,8 +13,9 @@ pytestmark = pytest.mark.mysql
 
 def test_a_rehearsal_compares_the_servers_and_changes_nothing(mysqld_factory):
     db1, db2 = start_members(mysqld_factory, "db1", "db2")
-    before = executed(db2)
     with db2.admin() as recipient, db1.root() as donor:
+        recipient.execute("STOP REPLICA")
+        before = executed(db2)
         donor.execute("CREATE DATABASE only_there")
         rehearse_clone(recipient, db1.as_source_of(db2))
         donor.execute("SET GLOBAL character_set_server = latin1")
