@@ -82,6 +82,11 @@ def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
             copy = site.repository.put(
                 Copy(at=at), pipe, lambda: progress("storing the copy", min((tar.moved("w") or 0) / size, 1.0))
             )
+    except RepositoryError:
+        with contextlib.suppress(RaftctlError):  # it may be full
+            maintain(site, link, progress, only_for_a_base=True)
+        link.tell(is_maintaining=False)
+        raise
     finally:
         aside.remove()
     base = site.repository.put(replace(base, copy=copy.snapshot, bytes=size, finished=round(time.time(), 6)))
@@ -144,7 +149,7 @@ def _require_kept(link: Link, gtids: GTIDSet, *, since: Order) -> Order:
 def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: bool = False) -> None:
     """Remove what has expired, free its space, and check the repository. Raises RaftctlError.
 
-    `only_for_a_base`: a person waits, so do nothing unless a base backup has expired."""
+    `only_for_a_base`: do nothing unless a base backup has expired."""
     progress("maintaining the repository", None)
     catalog, history = own_history(site, link)
     expired = catalog.expired(history, now=time.time(), keep_seconds=site.settings.keep_seconds)

@@ -18,6 +18,7 @@ from raftctl.cluster.backups import Lineage, Order, Summary
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 
+_ABANDONED_SECONDS: Final = 600.0
 _UNCLAIMED_SECONDS: Final = 3 * 86400.0
 
 
@@ -256,18 +257,17 @@ class Catalog:
     # --- which history ---------------------------------------------------------------------------------
 
     def current(self) -> History | None:
-        """Return the history that began last. A child counts as later than its parent, whatever the clocks said."""
+        """Return the history that began last. A child counts as later than its parent, whatever the clocks said.
+
+        One that another has outlived does not count: it was a drill on spare hosts, or a restore that was cancelled."""
 
         def rank(one: History) -> tuple[float, int]:
             began, depth = rank(self.histories[one.parent]) if one.parent in self.histories else (one.began, 0)
             return max(began, one.began), depth + 1
 
-        def is_abandoned(one: History) -> bool:
-            """A restore has announced it, but the cluster went on as it was."""
-            used = {segment.history for segment in self._segments.values()}
-            return one.history not in used and any(it.to > one.began + 600 for it in self._segments.values())
-
-        return max(self.histories.values(), key=lambda one: (not is_abandoned(one), rank(one)), default=None)
+        ends = {name: max(one.began, self.complete_to(name)) for name, one in self.histories.items()}
+        alive = [one for name, one in self.histories.items() if ends[name] >= max(ends.values()) - _ABANDONED_SECONDS]
+        return max(alive, key=rank, default=None)
 
     def history_for(self, order: Order, now: float) -> History:
         """Return the history that a cluster with a working primary continues. A new one has no `snapshot` yet.

@@ -77,6 +77,7 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_foreign: bool = False
     is_maintaining: bool = False
     changed_at: float = 0.0
+    ended_at: float = 0.0
 
 
 class BackupReport(msgspec.Struct, frozen=True, kw_only=True):

@@ -233,10 +233,8 @@ class ClusterRestore:
             text, hint = "the hosts differ in raftctl's version or passwords", "run `raftctl bootstrap`"
             raise RefusedError(text, reason="hosts-differ", hint=hint)
         self.plan = self._run(PlanRestore(target=self._target), rules.choose_primary(state, self._seen))
-        primary = self._choose_primary()
-        self._mark = Mark(
-            command=self._command, incarnation=state.incarnation, branch=random.token_hex(4), primary=primary
-        )
+        primary, branch = self._choose_primary(), rules.branch_prefix(self._command) + random.token_hex(4)
+        self._mark = Mark(command=self._command, incarnation=state.incarnation, branch=branch, primary=primary)
         self._run(jobs.CheckFit(route=self.plan.route))
         archive = self._run(jobs.JudgeArchive(order=self._order(self._written.gtids)))
         self._is_foreign = archive.is_foreign

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import zlib
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
@@ -26,6 +27,11 @@ def command_for(target: Target) -> str:
     return shlex.join(["raftctl", "restore", *words])
 
 
+def branch_prefix(command: str) -> str:
+    """The branch of a restore begins with this. So it differs from that of `force-members`, or of another point."""
+    return f"{zlib.crc32(command.encode()):08x}"
+
+
 def past_return(state: ClusterState, present: Collection[str], holds: Mapping[str, Mark]) -> Mark | None:
     """Return the restore that has passed its point of no return, if nobody can have written since.
 
@@ -47,7 +53,8 @@ def opened(state: ClusterState, command: str, holds: Collection[Mark], released:
 
     Either its command did not see the end, or a host has missed it. Ask `past_return` first."""
     marks = [mark for mark in released if mark.branch == state.branch]
-    marks += [mark for mark in holds if mark.incarnation < state.incarnation]
+    if state.branch.startswith(branch_prefix(command)):
+        marks += [mark for mark in holds if mark.incarnation < state.incarnation]
     return next((mark for mark in marks if mark.command == command), None)
 
 

@@ -80,7 +80,8 @@ def base_member(state: ClusterState, reports: Reports) -> str:
         if told.base.runs:
             return name
     candidates = _with_backups(base_candidates(state, reports), reports)
-    return min(candidates, key=lambda name: bool(candidates[name].base.error), default="")
+    failed_at = {name: told.base.ended_at if told.base.error else -1.0 for name, told in candidates.items()}
+    return min(failed_at, key=failed_at.__getitem__, default="")
 
 
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:

@@ -152,7 +152,7 @@ class BackupWatch(Watcher):
                 self._launch("tidy")
 
     def _ended(self, job: _Job, error: str) -> None:
-        job.status = replace(job.status, runs=False, error=error)
+        job.status = replace(job.status, runs=False, error=error, ended_at=time.time())
         job.failed = (*job.failed[-1:], job.status) if error else ()
         job.wanted_since = None
         job.pauses.failed(self._context.clock())  # also without an error: only a new result ends the pause

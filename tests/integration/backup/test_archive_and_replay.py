@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from raftctl.backup import archiver, base, restore
 from raftctl.backup.catalog import Base, Copy
+from raftctl.backup.restic import RepositoryError
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql.connection import variables
@@ -154,14 +155,19 @@ def test_gap_is_known_and_never_replayed_over_and_a_base_backup_ends_it(one):
     assert one.restored(values) == [1, 2, 3]
 
 
-def test_retention_removes_the_old_and_leaves_a_restorable_repository(one):
+def test_retention_leaves_all_that_a_restore_needs_and_also_follows_a_failed_upload(one, monkeypatch):
     one.back_up()
     one.sql(*insert(1), "CREATE TABLE t.m (id INT PRIMARY KEY, v INT) ENGINE = MyISAM", "INSERT INTO t.m VALUES (1, 1)")
     newer = one.back_up()
     one.sql(*insert(2), "UPDATE t.m SET v = 2")
     one.archive()
     one.site.settings = replace(one.site.settings, keep_seconds=0.001)
-    base.maintain(one.site, one, silent)
+
+    def is_full(*_):
+        raise RepositoryError("no space left", reason="repository")
+
+    monkeypatch.setattr(one.repository, "put", is_full)
+    assert reason_of(one.back_up) == "repository"
 
     stored = one.repository.catalog().stored
     assert [it.copy for it in stored if isinstance(it, Base)] == [newer.copy]

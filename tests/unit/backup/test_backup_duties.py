@@ -59,6 +59,7 @@ def test_replica_whose_rows_may_differ_has_no_duty(db3):
 
 def test_base_backup_moves_on_after_a_failure_and_runs_once_at_a_time():
     assert who(Duty.BASE, db3=job(base=FAILS)) == ["db2"]
+    assert who(Duty.BASE, db2=job(base=FAILS), db3=job(base=replace(FAILS, ended_at=9.0))) == ["db2"]
     assert who(Duty.BASE, db2=job(base=JobStatus(runs=True))) == ["db2"]
 
 

@@ -166,6 +166,14 @@ def test_tail_that_an_old_primary_uploads_late_is_left_behind(life):
     assert life.catalog.history_for(order(10, epoch=2), life.now).gtids == gtids(10)
 
 
+def test_drill_on_spare_hosts_does_not_hide_what_the_cluster_wrote_later(life):
+    drill = life.put(History.new(Lineage(cluster_id="spare"), 0, gtids(10), began=life.now + 1, parent=life.name))
+    life.put(Segment(history=drill.history, name="drill", to=life.now + 60))
+    assert life.catalog.current() == drill
+    life.write()
+    assert life.catalog.current() == life.history
+
+
 def test_history_that_two_members_began_has_no_gap(life):
     life.put(replace(life.history, gtids=gtids(5)))
     assert not life.catalog.summary(life.name).has_gap

@@ -11,13 +11,22 @@ from raftctl.cluster.state import Engine
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import RefusedError
 from raftctl.member_files.restore_mark import Mark
-from raftctl.operations.restore_plan import choose_primary, command_for, opened, past_return, require_enough, written
+from raftctl.operations.restore_plan import (
+    branch_prefix,
+    choose_primary,
+    command_for,
+    opened,
+    past_return,
+    require_enough,
+    written,
+)
 from tests.support.builders.planner_builders import a_replica, a_state, gtids
 
 ALL = ("db1", "db2", "db3")
+BRANCH = branch_prefix(Mark().command) + "0123"
 BEFORE = a_state(required_gtids=gtids("A:1-5"))
-AFTER = replace(BEFORE, incarnation=2, branch="new", sync_set=("db1",))
-STOPPED = Mark(incarnation=1, branch="new", primary="db1")
+AFTER = replace(BEFORE, incarnation=2, branch=BRANCH, sync_set=("db1",))
+STOPPED = Mark(incarnation=1, branch=BRANCH, primary="db1")
 FINAL = replace(STOPPED, plan="{}")
 INSTALLED = replace(FINAL, installed="a uuid")
 
@@ -52,6 +61,7 @@ def test_a_repeat_gives_up_nothing_that_was_written_after_the_restore():
     assert opened(AFTER, FINAL.command, [], [FINAL]) == FINAL
     assert opened(AFTER, FINAL.command, [STOPPED], []) == STOPPED
     assert opened(BEFORE, FINAL.command, [STOPPED], []) is None
+    assert opened(replace(AFTER, branch="forced"), FINAL.command, [STOPPED], []) is None
     assert opened(AFTER, "another command", [FINAL], [FINAL]) is None
 
 
