@@ -87,8 +87,9 @@ def wait_for_accounts(stage: Stage) -> None:
 
 
 def test_replication_accounts_that_somebody_dropped_are_made_again(stage: Stage) -> None:
-    """The statement replicates, so no member has the accounts any more."""
+    """The statement replicates, so no member has the accounts any more. Without the pause, a failover may be first."""
     primary, *replicas = by_role(stage)
+    assert stage.raftctl("pause", "--yes").returncode == 0
     with stage.writing() as writer:
         with connect(stage.own_endpoint(primary), connect_timeout=10.0, timeout=30.0) as conn:
             conn.execute(f"DROP USER {', '.join(map(replication_user, replicas))}")
@@ -101,6 +102,8 @@ def test_replication_accounts_that_somebody_dropped_are_made_again(stage: Stage)
             timeout=120,
         )
         wait_for_accounts(stage)
+        assert writer.wait_for(20, 60)
+        assert stage.raftctl("resume", "--yes").returncode == 0
         stage.wait_healthy()
         assert writer.wait_for(20, 60)
     stage.verify(writer)

@@ -349,7 +349,7 @@ MUTANTS += [
     Mutant("R18: wait for an idle applier", PROMOTION, "closed >= APPLY_SECONDS", "False", STUCK),
     Mutant("R18: give an applier no time", PROMOTION, "closed >= APPLY_SECONDS", "True", STUCK),
     Mutant("R18: take a long transaction for no progress", PROMOTION, " and not works", "", STUCK),
-    Mutant("R18: take a stalled transaction for work", PROMOTION, " and report.stall is None", "", STUCK),
+    Mutant("R18: take a stalled transaction for work", PROMOTION, " and not hangs", "", STUCK),
     Mutant("R18: overlook applied transactions", REPORTS, " and not has_moved", "", STUCK),
     Mutant("R18: wait for a primary that fails to open", PROMOTION, "report.mysql.keeps_failing", "False", STUCK),
     Mutant("R18: take turns without a cooldown", PROMOTION, " and not rests", "", STUCK),

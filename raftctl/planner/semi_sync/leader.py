@@ -120,8 +120,9 @@ def _why_stuck(state: ClusterState, view: ClusterView, report: MemberReport, see
         has_served = not seen.gtid_executed - report.harmless <= state.required_gtids
         return unattached(state, view) if not has_served and state.is_failover_automatic else ""
     if left := (seen.gtid_received - seen.gtid_executed).count():
-        # One long transaction is work.
-        works = seen.channel and seen.channel.applier_running and seen.gtid_owned and report.stall is None
+        # One long transaction is work. On a busy host, a single slow test write shows as a short stall.
+        hangs = report.stall is not None and report.stall.seconds >= APPLY_SECONDS
+        works = seen.channel and seen.channel.applier_running and seen.gtid_owned and not hangs
         has_failed = cannot_apply(report) and view.waited_seconds >= APPLY_SECONDS
         is_stuck = has_failed or (closed >= APPLY_SECONDS and not works)
         return f"{name} cannot apply {left} received transactions" if is_stuck else ""

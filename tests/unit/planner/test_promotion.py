@@ -72,6 +72,7 @@ def test_a_stuck_promotion_gives_way_and_loses_nothing(facts, successor, kept):
         pytest.param({"closed": APPLY_SECONDS - 1}, False, id="a short pause"),
         pytest.param({"db2": AT_WORK, "closed": 3600.0}, False, id="a long transaction"),
         pytest.param({"db2": AT_WORK, "stall": Stall("innodb", 9, "")}, True, id="a stalled transaction"),
+        pytest.param({"db2": AT_WORK, "stall": Stall("innodb", 1, "")}, False, id="one slow test write"),
         pytest.param({"db2": replace(AT_WORK, channel=a_channel(applier_running=False))}, True, id="a stopped applier"),
         pytest.param({"db2": READY, "keeps_failing": True}, True, id="it fails to open"),
         pytest.param({"db2": READY, "keeps_failing": True, "closed": FAILING_SECONDS - 1}, False, id="not for long"),
