@@ -101,9 +101,9 @@ def test_replication_accounts_that_somebody_dropped_are_made_again(stage: Stage)
             what="they are missed",
             timeout=120,
         )
-        wait_for_accounts(stage)
         assert writer.wait_for(20, 60)
         assert stage.raftctl("resume", "--yes").returncode == 0
+        wait_for_accounts(stage)
         stage.wait_healthy()
         assert writer.wait_for(20, 60)
     stage.verify(writer)

@@ -135,7 +135,10 @@ def test_a_new_primary_may_apply_a_large_transaction_for_long(either):
     either.sandbox.start(primary, Target.HOST)
 
     after = either.wait(lambda s: s.health == "ok", "all have applied it", timeout=400)
-    assert (after.primary in replicas, after.epoch) == (True, before.epoch + 1), either.story()
+    # A replica that has applied it sooner takes over. The old primary, which was ready all along, must not.
+    later = [one for one in either.history() if one.epoch == before.epoch + 2 and one.member in replicas]
+    was_faster = any(one.detail.get("cause") == "promotion-stuck" for one in later)
+    assert (after.primary in replicas, after.epoch) == (True, before.epoch + 1 + was_faster), either.story()
     assert sql(either, after.primary, f"SELECT COUNT(*) FROM {table}") == ((rows,),)
 
 
