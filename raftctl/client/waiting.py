@@ -65,7 +65,7 @@ def not_yet_synced(before: ClusterState, answers: Mapping[str, MemberFacts | str
     }
     state = max((facts.state for facts in changed.values()), key=lambda one: one.version, default=before)
     synced = {name for name, facts in changed.items() if (seen := facts.report.observation) and seen.relay_log_synced}
-    return sorted(set(state.sync_set) - {state.primary} - synced) if state.source_acks else []
+    return sorted(set(state.acknowledgers) - synced) if state.source_acks else []
 
 
 def wait_until_synced(api: ApiClient, before: ClusterState, *, timeout: float) -> list[str]:

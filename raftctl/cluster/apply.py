@@ -52,7 +52,8 @@ def apply(state: ClusterState, command: c.AnyCommand, index: int) -> tuple[Clust
         return state, Outcome(result)
     if isinstance(command, (c.Decision, c.InitCluster, c.ForceMembers, c.ChangeSettings)):
         held = {m: gtids for m, gtids in result.held.items() if m in result.sync_set}
-        result = replace(result, version=state.version + 1, held=held)
+        passive = () if result.is_async else tuple(m for m in result.passive if m in result.sync_set)
+        result = replace(result, version=state.version + 1, held=held, passive=passive)
     result = replace(result, history=_history_with(result, _entry(state, result, command, index))[-HISTORY_LIMIT:])
     assert_invariants(result, before=state)
     return result, Outcome()
@@ -144,6 +145,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         primary=command.target,
         required_gtids=command.certificate,
         sync_set=(command.target,),
+        passive=(),
         held={command.target: command.certificate},
         required_acks=0,
         source_acks=0,
@@ -180,7 +182,7 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return after
     # The policy `available` never requires more acknowledgements than there are replicas in the sync set.
     # It is safe to lower the number in the log before the primary applies it (rule R6).
-    most = len(state.sync_set) - 1
+    most = len(state.sync_set) - len(state.passive) - 1
     return replace(after, required_acks=min(state.required_acks, most), source_acks=min(state.source_acks, most))
 
 
@@ -262,7 +264,7 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
                 "sync_set": list(command.sync_set),
                 "required_acks": command.required_acks,
                 "certificate": str(command.certificate),
-            }
+            } | ({"passive": list(command.passive)} if command.passive else {})
         case c.AddMember():
             return {"role": command.member.role.value, "address": command.member.raft}
         case c.SetMember():

@@ -18,6 +18,7 @@ from raftctl.cluster.state import (
     FIRST_CLUSTER_VERSION,
     MAINTENANCE_VERSION,
     TIMERS_VERSION,
+    ZONES_VERSION,
     ClusterState,
     Engine,
     Member,
@@ -84,7 +85,7 @@ class InitCluster(Command, frozen=True, kw_only=True, tag="init-cluster"):
 
     @property
     def needs_version(self) -> int:
-        return self.settings.needs_version
+        return max([self.settings.needs_version, *(member.needs_version for member in self.members)])
 
 
 class BeginFailover(Decision, frozen=True, kw_only=True, tag="begin-failover"):
@@ -123,6 +124,11 @@ class Promote(Decision, frozen=True, kw_only=True, tag="promote"):
     proof: Proof
     reporters: tuple[str, ...]
     why: str = ""
+    passive: tuple[str, ...] = ()  # none of them may be able to acknowledge to `target`
+
+    @property
+    def needs_version(self) -> int:
+        return ZONES_VERSION if self.passive else FIRST_CLUSTER_VERSION
 
 
 class AbortSwitchover(Decision, frozen=True, kw_only=True, tag="abort-switchover"):
@@ -177,9 +183,17 @@ class Admit(Decision, frozen=True, kw_only=True, tag="admit"):
 
 
 class GrowSyncSet(Decision, frozen=True, kw_only=True, tag="grow-sync-set"):
-    """Let one more replica acknowledge writes. `required_acks` does not change."""
+    """Add a replica to the sync set, or let a passive one acknowledge writes. `required_acks` does not change.
+
+    A replica that acknowledges becomes `passive` only by leaving the sync set and joining again."""
 
     member: str
+    passive: bool = False
+    why: str = ""  # only with zones, because earlier releases would write another history
+
+    @property
+    def needs_version(self) -> int:
+        return ZONES_VERSION if self.passive else FIRST_CLUSTER_VERSION
 
 
 class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
@@ -240,6 +254,10 @@ class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
 
     member: Member
     why: str = ""
+
+    @property
+    def needs_version(self) -> int:
+        return self.member.needs_version
 
 
 class CompleteJoin(Decision, frozen=True, kw_only=True, tag="complete-join"):

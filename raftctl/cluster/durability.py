@@ -6,7 +6,8 @@ import math
 from collections.abc import Collection
 
 from raftctl.cluster import vip
-from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Settings
+from raftctl.cluster.state import DEFAULT_ENGINE, ZONE_DURABILITY, ClusterState, Engine, Settings
+from raftctl.cluster.zones import is_zoned, zones_of
 from raftctl.errors import UsageError
 
 
@@ -14,7 +15,7 @@ def required_acks(settings: Settings, data_members: Collection[str]) -> int:
     """Return the number of acknowledgements that the setting `durability` asks for.
 
     `majority` is half of the data members, rounded down: together with the primary that is a majority. `all` is every
-    replica, `async` none. Raises UsageError for an unknown word or a number greater than the number of replicas."""
+    replica, `zone` one, `async` none. Raises UsageError for an unknown word or a number above that of the replicas."""
     replicas_max = max(len(data_members) - 1, 0)
     acks = _configured(settings.durability, len(data_members))
     if acks > replicas_max:
@@ -37,6 +38,9 @@ def describe(settings: Settings, data_members: Collection[str]) -> str:
     acks = required_acks(settings, data_members)
     if acks == 0:
         return "writes wait for no replica: a failover may lose the latest ones"
+    if settings.durability == ZONE_DURABILITY:
+        alone = "continue in one zone" if settings.durability_policy == "available" else "stop"
+        return f"each write waits for a replica in another zone; if none is left, writes {alone}"
     fewer = "continue without them" if settings.durability_policy == "available" else "stop"
     replicas = "1 replica" if acks == 1 else f"{acks} replicas"
     return f"each write waits for {replicas}; if too few are left, writes {fewer}"
@@ -59,6 +63,8 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
     if settings.durability_policy not in ("strict", "available"):
         return False
     if settings.acknowledge_from not in (("disk", "memory") if engine.traits.counts_acks else ("disk",)):
+        return False
+    if settings.durability == ZONE_DURABILITY and not engine.traits.counts_acks:
         return False
     if not vip.is_valid(settings.vip_address, settings.vip_interface):
         return False
@@ -87,6 +93,8 @@ def wanted_acks(state: ClusterState, sync_set: Collection[str]) -> int:
 
 def can_commit(state: ClusterState, members: Collection[str]) -> bool:
     """Whether `members` are enough for a primary and the replicas that must acknowledge its commits."""
+    if is_zoned(state) and state.settings.durability_policy == "strict":
+        return len(zones_of(state, members)) > 1
     return len(members) > wanted_acks(state, members)
 
 
@@ -96,12 +104,14 @@ def _configured(durability: str, members: int) -> int:
             return members // 2
         case "all":
             return max(members - 1, 0)
+        case "zone":
+            return int(members > 1)
         case "async":
             return 0
         case word if word.isascii() and word.isdigit() and len(word) < 10 and int(word) > 0:  # int() rejects long texts
             return int(word)
         case word:
             raise UsageError(
-                f"durability ({word}): must be majority, all, async or a number of 1 or more",
+                f"durability ({word}): must be majority, zone, all, async or a number of 1 or more",
                 hint="the default is `majority`, which suits most clusters",
             )

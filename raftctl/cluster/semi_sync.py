@@ -36,12 +36,13 @@ def assert_invariants(state: ClusterState) -> None:
     """Check the invariants of a semi-synchronous cluster. Runs after every command."""
     assert set(state.sync_set) <= set(state.data_members), "`sync_set` contains only data members"
     assert state.last_primary in state.sync_set, "the primary is in `sync_set`"
+    assert set(state.passive) <= set(state.sync_set) - {state.last_primary}, "only replicas of `sync_set` are passive"
     assert state.primary not in state.locked, "the primary's replication account is not locked"
     assert all(m in state.sync_set and gtids <= state.required_gtids for m, gtids in state.held.items()), state.held
     assert 0 <= state.required_acks <= state.source_acks, "the primary waits for the required acknowledgements"
     assert bool(state.early) == (state.phase is Phase.PREPARING), "`early` is set only in the phase PREPARING"
     if state.settings.durability_policy == "available":
-        assert state.source_acks < len(state.sync_set), "`sync_set` has enough replicas to acknowledge a write"
+        assert state.source_acks <= len(state.acknowledgers), "enough replicas may acknowledge a write"
 
 
 def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterState | Rejection:
@@ -60,7 +61,7 @@ def _begin_switchover(state: ClusterState, command: c.BeginSwitchover) -> Cluste
         return Rejection.NOT_ELIGIBLE
     if not command.early:
         return _end_epoch(state, phase=Phase.SWITCHOVER, target=command.target)
-    if not set(command.early) <= set(state.sync_set) - {state.primary, command.target, *state.locked}:
+    if not set(command.early) <= set(state.unlocked_acknowledgers) - {command.target}:
         return Rejection.INVALID_SET
     return replace(state, phase=Phase.PREPARING, target=command.target, early=command.early)
 
@@ -92,18 +93,19 @@ def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejectio
         return Rejection.LACKS_REQUIRED
     if not _proven(state, command):
         return Rejection.NO_PROOF
-    sync_set, locked = set(command.sync_set), set(command.locked)
+    sync_set, locked, passive = set(command.sync_set), set(command.locked), set(command.passive)
     if command.target not in sync_set - locked or not sync_set <= set(state.sync_set):
         return Rejection.INVALID_SET
-    if not locked <= set(state.data_members):
+    if not locked <= set(state.data_members) or not passive <= sync_set - {command.target}:
         return Rejection.INVALID_SET
-    if not _allows(state.settings, command.required_acks, len(sync_set)):
+    if not _allows(state.settings, command.required_acks, len(sync_set - passive)):
         return Rejection.INVALID_ACKS
     return replace(
         with_primary(state, command.target),
         phase=Phase.PROMOTING,
         required_gtids=command.certificate,
         sync_set=tuple(sorted(sync_set)),
+        passive=tuple(sorted(passive)),
         held=state.held | {command.target: command.certificate},
         required_acks=command.required_acks,
         source_acks=command.required_acks,
@@ -126,7 +128,7 @@ def _proven(state: ClusterState, command: c.Promote) -> bool:
     match command.proof:
         case c.Proof.REPLICAS_FENCED:
             replicas = reporters - {state.previous_primary}
-            enough = command.target in replicas and len(replicas) >= state.fence_quorum()
+            enough = command.target in replicas and len(replicas - set(state.passive)) >= state.fence_quorum()
             return state.phase is Phase.FAILOVER and state.required_acks > 0 and enough
         case c.Proof.PRIMARY_FENCED:
             return state.previous_primary in reporters and previous_primary_proves(state)
@@ -175,7 +177,7 @@ def _shrink(state: ClusterState, command: c.ShrinkSyncSet) -> ClusterState | Rej
     lowered = acks < state.required_acks
     if acks > state.required_acks or (lowered and state.settings.durability_policy != "available"):
         return Rejection.INVALID_ACKS
-    if 0 <= acks < len(rest):
+    if 0 <= acks < len(set(rest) - set(state.passive)):
         return replace(state, sync_set=rest, required_acks=acks, source_acks=acks)
     # Fewer than `required_acks` replicas remain, so they may lack acknowledged writes. The required GTIDs must
     # therefore include every acknowledged write. Only the policy `strict` allows this.
@@ -199,10 +201,13 @@ def _admit(state: ClusterState, command: c.Admit) -> ClusterState | Rejection:
 def _grow(state: ClusterState, command: c.GrowSyncSet) -> ClusterState | Rejection:
     if state.phase is not Phase.STEADY and not (state.phase is Phase.PROMOTING and state.is_short_of_replicas()):
         return Rejection.WRONG_PHASE
+    if command.member in state.passive and not command.passive and command.member not in state.locked:
+        return replace(state, passive=tuple(m for m in state.passive if m != command.member))
     if command.member not in state.data_members or command.member in (*state.sync_set, *state.locked):
         return Rejection.INVALID_SET
     joined = tuple(sorted({*state.sync_set, command.member}))
-    return replace(state, sync_set=joined, held=state.held | {command.member: state.required_gtids})
+    passive = tuple(sorted({*state.passive, command.member})) if command.passive else state.passive
+    return replace(state, sync_set=joined, passive=passive, held=state.held | {command.member: state.required_gtids})
 
 
 def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | Rejection:
@@ -211,7 +216,7 @@ def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | R
     k, waits = command.required_acks, command.source_acks
     if (k, waits) == (state.required_acks, state.source_acks):
         return Rejection.NOTHING_TO_DO
-    if not 0 <= k <= waits < len(state.sync_set):
+    if not 0 <= k <= waits <= len(state.acknowledgers):
         return Rejection.INVALID_ACKS
     if k > state.required_acks and not k <= waits == state.source_acks:
         return Rejection.INVALID_ACKS  # `source_acks` must be raised first, in an earlier command

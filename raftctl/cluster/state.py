@@ -1,7 +1,7 @@
 """The cluster state: what the Raft log has decided so far. Only `apply` changes it.
 
-The *sync set* is the primary and the replicas whose acknowledgements count. `required_acks` says how many of these
-replicas must acknowledge each commit. A *locked-out* member cannot replicate: its account is locked.
+The *sync set* is the primary and the replicas that may take over from it. They acknowledge commits, unless they are
+*passive*. `required_acks` says how many must. A *locked-out* member cannot replicate: its account is locked.
 An *epoch* is the period of one primary. The *required GTIDs* are transactions that every later primary must have: at
 least those that the current primary had when it was promoted.
 docs/understand/safety.md explains the rules R1, R2 and so on."""
@@ -79,7 +79,8 @@ class Member(msgspec.Struct, frozen=True):
     """One host.
 
     Addresses are `host:port`; `mysql` is None for a witness. `uid` is random: it distinguishes a host that was added
-    later from an earlier host of the same name. `uid` is "" for the members from bootstrap."""
+    later from an earlier host of the same name. `uid` is "" for the members from bootstrap.
+    Without a `vote`, it stays a learner in Raft. A data member always has one."""
 
     name: str
     role: MemberRole
@@ -89,6 +90,11 @@ class Member(msgspec.Struct, frozen=True):
     zone: str = ""
     priority: int = 0
     uid: str = ""
+    vote: bool = True
+
+    @property
+    def needs_version(self) -> int:
+        return FIRST_CLUSTER_VERSION if self.vote else ZONES_VERSION
 
 
 class ServerCertificate(msgspec.Struct, frozen=True):
@@ -103,14 +109,16 @@ class ServerCertificate(msgspec.Struct, frozen=True):
 FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
 TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
 MAINTENANCE_VERSION = 3  # the same for a drain, and for a pause with an end
+ZONES_VERSION = 4  # the same for `durability: zone`, a preferred zone, and members that do not vote
+ZONE_DURABILITY: Final = "zone"
 # The cluster version that any value but the default needs.
-SETTING_VERSIONS = {"acknowledge_from": 3, "vip_address": 3, "vip_interface": 3}
+SETTING_VERSIONS = {"acknowledge_from": 3, "vip_address": 3, "vip_interface": 3, "failover_prefer_zone": 4}
 
 
 class Settings(msgspec.Struct, frozen=True):
     """The cluster's settings for durability, failover and timing. Times are in seconds."""
 
-    durability: str = "majority"  # majority | all | async | a number of replica acknowledgements
+    durability: str = "majority"  # majority | zone | all | async | a number of replica acknowledgements
     durability_policy: str = "strict"  # strict | available
     failover_automatic: bool = True
     failover_cooldown: float = 60.0
@@ -129,12 +137,14 @@ class Settings(msgspec.Struct, frozen=True):
     vip_address: str = ""  # with its prefix length (`raftctl.cluster.vip`); "" if there is no virtual IP
     vip_interface: str = ""  # "" means: the one in that subnet
 
+    failover_prefer_zone: str = ""  # where the primary should be; "" if anywhere
+
     @property
     def needs_version(self) -> int:
         """The lowest cluster version that can hold these settings (`raftctl.cluster.versions`)."""
         usual = Settings()
         needed = (number for name, number in SETTING_VERSIONS.items() if getattr(self, name) != getattr(usual, name))
-        return max(needed, default=FIRST_CLUSTER_VERSION)
+        return max((*needed, ZONES_VERSION if self.durability == ZONE_DURABILITY else FIRST_CLUSTER_VERSION))
 
     @property
     def lease_ttl(self) -> float:
@@ -258,6 +268,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     cluster_version: int = FIRST_CLUSTER_VERSION  # see `raftctl.cluster.versions`
     raised_by: str = ""  # the version of raftctl that raised `cluster_version`
     drains: dict[str, Drain] = {}  # members that get no reads, and are promoted only as a last resort
+    passive: tuple[str, ...] = ()  # replicas of the sync set that cannot acknowledge to this primary (rule R20)
 
     @property
     def accounts(self) -> int:
@@ -284,6 +295,21 @@ class ClusterState(msgspec.Struct, frozen=True):
         Excludes members that are being added, removed or changed to the role `async`."""
         return tuple(m for m in self.data_members if m not in (*self.joining, *self.retiring, self.leaving))
 
+    @property
+    def voting_members(self) -> tuple[str, ...]:
+        """The members that should vote, sorted. Raft's configuration follows one step at a time."""
+        return tuple(sorted(m.name for m in self.members.values() if m.vote))
+
+    @property
+    def acknowledgers(self) -> tuple[str, ...]:
+        """The replicas that may have acknowledged a write of the last primary. A failover asks these (rule R3)."""
+        return tuple(m for m in self.sync_set if m != self.last_primary and m not in self.passive)
+
+    @property
+    def unlocked_acknowledgers(self) -> tuple[str, ...]:
+        """The replicas that may acknowledge the next write."""
+        return tuple(m for m in self.acknowledgers if m not in self.locked)
+
     def is_to_go(self, member: str) -> bool:
         """Whether raftctl wants to remove the member, rebuild it, or give it the role `async`."""
         return member == self.leaving or member in self.rebuilds or member in self.retiring
@@ -298,7 +324,7 @@ class ClusterState(msgspec.Struct, frozen=True):
 
     def is_short_of_replicas(self) -> bool:
         """Whether too few replicas are allowed to acknowledge commits. A promotion can cause this."""
-        return len(self.sync_set) - 1 < self.required_acks
+        return len(self.sync_set) - len(self.passive) - 1 < self.required_acks
 
     @property
     def is_async(self) -> bool:
@@ -322,7 +348,7 @@ class ClusterState(msgspec.Struct, frozen=True):
         return not self.held.get(member, GTIDSet()) <= holds or (bool(required) and not required & holds)
 
     def fence_quorum(self) -> int:
-        """Return the number of replicas that a failover must cut off from the old primary.
+        """Return the number of `acknowledgers` that a failover must cut off from the old primary.
 
         Without these replicas, the old primary cannot get enough acknowledgements (rule R3)."""
         if self.is_async:
@@ -330,4 +356,4 @@ class ClusterState(msgspec.Struct, frozen=True):
             # To lose few writes, ask for a majority of the data members, or for the only replica.
             data = len(self.lasting_data_members)
             return min(data // 2 + 1, max(data - 1, 1))
-        return len(self.sync_set) - self.required_acks
+        return len(self.sync_set) - len(self.passive) - self.required_acks

@@ -128,7 +128,7 @@ def _kept(executed: GTIDSet, state: ClusterState, reports: Reports) -> GTIDSet:
 
     If no replica's controller answers, nobody can tell. Should a failover then cut what is archived, the archive begins
     a new history (`backup/catalog.py`)."""
-    replicas = [name for name in state.sync_set if name != state.primary]
+    replicas = state.acknowledgers
     if not (state.engine.traits.counts_acks and state.required_acks and any(name in reports for name in replicas)):
         return executed
     return executed & GTIDSet.union_of(reports[name].on_disk for name in replicas if name in reports)

@@ -61,19 +61,19 @@ def role_of(state: ClusterState, member: str) -> str:
 
 def votes_without(state: ClusterState, view: ClusterView, lost: Collection[str]) -> tuple[int, int, int]:
     """Return three counts: all voters, reachable voters that are not `lost`, and votes needed."""
-    voters = view.voters or tuple(state.members)
+    voters = view.voters or state.voting_members
     left = [m for m in voters if m not in lost and view.report(state, m) is not None]
     return len(voters), len(left), len(voters) // 2 + 1
 
 
 def missing_voters(state: ClusterState, view: ClusterView, lost: Collection[str]) -> str:
     """Name the voters that are silent already, as the end of a sentence. "" if there are none."""
-    silent = [m for m in view.voters or state.members if m not in lost and view.report(state, m) is None]
+    silent = [m for m in view.voters or state.voting_members if m not in lost and view.report(state, m) is None]
     return f" (no report from {', '.join(silent)})" if silent else ""
 
 
 def acknowledges(state: ClusterState, report: MemberReport | None) -> bool:
-    """Whether a commit of the primary can count on this member now."""
+    """Whether a commit of the primary can count on this member now, or could if it were not passive."""
     seen = report.observation if report else None
     if report is None or report.mysql is None or seen is None or not receives(state, report):
         return False
@@ -81,7 +81,9 @@ def acknowledges(state: ClusterState, report: MemberReport | None) -> bool:
         return False
     if seen.group is not None and seen.group.members:
         return report.mysql.state is MySQLState.REPLICA
-    return not report.unfit and (seen.semi_sync.replica_status or not state.source_acks)
+    return not report.unfit and (
+        seen.semi_sync.replica_status or not state.source_acks or report.member in state.passive
+    )
 
 
 def is_applying(report: MemberReport) -> bool:

@@ -13,6 +13,7 @@ import msgspec
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
+from raftctl.cluster.zones import rank
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal, drained, not_automatic
@@ -120,4 +121,4 @@ def switchover_target(
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    return min(fit, key=lambda m: (len(failures_in(state, view, m)), -state.members[m].priority, m))
+    return min(fit, key=lambda m: (len(failures_in(state, view, m)), rank(state, m), m))

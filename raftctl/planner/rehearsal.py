@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import MemberReport, PathFailure
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
@@ -40,7 +40,7 @@ def can_serve(state: ClusterState, view: ClusterView, candidate: str, *, if_all_
     reports = {m: report for m in state.data_members if (report := view.up(state, m))}
     failed = failures(state, reports, candidate)
     able = [m for m in (state.data_members if if_all_return else reports) if m not in failed]
-    return candidate in able and len(able) > wanted_acks(state, able)
+    return candidate in able and can_commit(state, able)
 
 
 def repair(

@@ -244,7 +244,7 @@ def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow, *, is_
     elif state.primary and mysql.replicating_from != state.primary:
         text = f"replicates from {mysql.replicating_from} instead of {state.primary}"
         yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
-    elif row.in_sync_set and state.required_acks and mysql.semi_sync is False:
+    elif row.name in state.acknowledgers and state.required_acks and mysql.semi_sync is False:
         yield Issue(IssueCode.NOT_ACKNOWLEDGING, row.name, "should acknowledge writes, but its semi-sync is not active")
     if not row.drained_until and (mysql.lag_seconds or 0.0) > LAG_WARNING_SECONDS + (mysql.delay_seconds or 0):
         text = f"{mysql.lag_seconds:.0f} s behind in applying received transactions"

@@ -17,6 +17,7 @@ from raftctl.cluster.facts import FaultTolerance, MemberReport
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.cluster.timers import version_for, with_times
+from raftctl.cluster.zones import is_too_near
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import (
@@ -240,7 +241,7 @@ class Leader:
         outcome = await self._log.propose(command)
         if not outcome.applied:
             logger.info("the cluster rejected the proposal (%s)", outcome.rejection)
-        elif isinstance(command, Lockout) and state.engine.traits.counts_acks and command.member not in state.rebuilds:
+        elif isinstance(command, Lockout) and _has_failed(state, command.member):
             self._readmissions.locked_out(command.member, state.epoch, now)
         self._wake.set()
 
@@ -309,6 +310,12 @@ class Leader:
         """On a new leader, wait until the committed entries of earlier leaders are applied."""
         if not self._current:
             await self._raft.read_index(READ_SECONDS)
+
+
+def _has_failed(state: ClusterState, member: str) -> bool:
+    """Whether a lockout of this replica counts as flapping: it is not a step of a rebuild, or of becoming passive."""
+    becomes_passive = member in state.acknowledgers and is_too_near(state, member, state.primary)
+    return state.engine.traits.counts_acks and member not in state.rebuilds and not becomes_passive
 
 
 def _rests(member: str, lockouts: int) -> Refusal:

@@ -1,6 +1,7 @@
 """Keep an outsider's acknowledgement from standing in for a member's (rule R6).
 
 MySQL counts every reader that asks for semi-sync. With f such outsiders, k + f acknowledgements include k from members.
+A passive member that somebody has made acknowledge counts as an outsider (rule R20).
 
 Raising that number is always safe. Lowering it is not: MySQL remembers what a reader has acknowledged after it has
 gone, and a lower number releases these commits. So it is lowered only when k members report all that was waiting."""
@@ -48,7 +49,8 @@ class OutsideAcks:
         self, state: ClusterState, seen: MySQLObservation, reports: Mapping[str, MemberReport], now: float
     ) -> MySQLObservation:
         """Take an observation, and each member's latest report. Return it with only members in `semi_sync.clients`."""
-        uuids = {m: told.server_uuid if (told := _observed(reports, m)) else None for m in state.data_members}
+        counted = (m for m in state.data_members if m not in state.passive)
+        uuids = {m: told.server_uuid if (told := _observed(reports, m)) else None for m in counted}
         present = [reader for reader in outsiders(seen.readers, uuids) if reader.acknowledges] if uuids else []
         servers: set[object] = {reader.server_uuid or reader.session for reader in present}
         members = max(0, seen.semi_sync.clients - len(present))
@@ -98,7 +100,7 @@ def _observed(reports: Mapping[str, MemberReport], member: str) -> MySQLObservat
 
 def _are_held(state: ClusterState, reports: Mapping[str, MemberReport], gtids: GTIDSet) -> bool:
     """Whether enough members that may acknowledge have `gtids` on disk. That is as good as their acknowledgements."""
-    names = [m for m in state.sync_set if m not in (state.primary, *state.locked) and m in reports]
+    names = [m for m in state.sync_set if m not in (state.primary, *state.locked, *state.passive) and m in reports]
     replicas = [reports[m].observation for m in names if not reports[m].unfit]
     holders = [seen for seen in replicas if seen and seen.semi_sync.replica_enabled and gtids <= seen.holds]
     return not gtids or len(holders) >= state.source_acks

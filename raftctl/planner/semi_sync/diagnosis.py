@@ -82,7 +82,7 @@ def unattached(state: ClusterState, view: ClusterView) -> str:
     """Say why commits cannot finish, if replicas try in vain to replicate from a primary that works. Else return "".
 
     They hear its controller, so the network works. It may be a firewall, `max_connections` or an account."""
-    replicas = [m for m in state.sync_set if m != state.primary and view.up(state, m)]
+    replicas = [m for m in state.acknowledgers if view.up(state, m)]
     shut_out = [m for m in replicas if view.members[m].shut_out_seconds >= SHUT_OUT_SECONDS]
     if not shut_out or len(replicas) - len(shut_out) >= state.required_acks:
         return ""
@@ -117,7 +117,7 @@ def _cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
     away = view.members[member].hung_up_seconds
     if away is None or away < HUNG_UP_SECONDS or view.listening_seconds < state.settings.silence_deadline:
         return False
-    told = [m for m in state.sync_set if m != member and m in view.members and view.members[m].age < away]
+    told = [m for m in state.acknowledgers if m in view.members and view.members[m].age < away]
     channels = {m: channel for m in told if (channel := _channel_from(state, view, m, source=member))}
     lost = [m for m, channel in channels.items() if _lost_since(channel, view.members[m].age, away)]
     receiving = any(channel.receiver is ReceiverState.ON for channel in channels.values())
@@ -145,7 +145,7 @@ def _fell_silent(state: ClusterState, view: ClusterView, member: str) -> Diagnos
     was_silent = state.failover_cause in (Cause.HOST_SILENT, Cause.MYSQLD_UNRESPONSIVE)
     if state.is_async or (was_silent and view.failover_seconds < settings.failover_cooldown):
         return None
-    replicas = [m for m in state.sync_set if m != member and _speaks(state, view, m)]
+    replicas = [m for m in state.acknowledgers if _speaks(state, view, m)]
     channels = [channel for m in replicas if (channel := _channel_from(state, view, m, source=member))]
     longest = found.stalled_seconds + TOGETHER_SECONDS
     lost = [channel for channel in channels if _is_deaf(channel, settings.deaf_seconds, longest)]
@@ -183,8 +183,8 @@ def _channel_from(state: ClusterState, view: ClusterView, member: str, *, source
 
 
 def hearing(state: ClusterState, view: ClusterView) -> list[str]:
-    """Return the replicas in `sync_set` that recently got data or a heartbeat from the primary."""
-    replicas = [m for m in state.sync_set if m != state.primary and _speaks(state, view, m)]
+    """Return the acknowledging replicas that recently got data or a heartbeat from the primary."""
+    replicas = [m for m in state.acknowledgers if _speaks(state, view, m)]
     channels = {m: _channel_from(state, view, m, source=state.primary) for m in replicas}
     return [m for m, channel in channels.items() if channel and channel.hears(state.settings.deaf_seconds)]
 
@@ -197,15 +197,15 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         text = f"{state.primary} accepted writes without waiting for a replica, so the replicas may lack some writes"
         return Refusal(Reason.PRIMARY_ALONE, text)
     up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
-    needed = state.fence_quorum()
-    if not up or len(up) < needed:
-        have = f"only {len(up)}" if up else "none"
+    asked, needed = [report for report in up if report.member not in state.passive], state.fence_quorum()
+    if not up or len(asked) < needed:
+        have = f"only {len(asked)}" if asked else "none"
         text = f"a safe failover needs {max(needed, 1)} of the semi-sync replicas, but {have} can be reached"
         return Refusal(Reason.TOO_FEW_REPLICAS, text)
     # The report of a replica that still receives may be a moment too old. `choose` will have a final one.
     loss = None if any(receives(state, report) for report in up) else would_lose(state, view, up)
     forgetful = [report.member for report in up if has_forgotten(state, report)]
-    if forgetful and len(up) - len(forgetful) < max(needed, 1):
+    if forgetful and (len(forgetful) == len(up) or sum(r.member not in forgetful for r in asked) < needed):
         text = (
             f"{', '.join(forgetful)} lost power or data after acknowledging writes, so only {state.primary} surely has "
             f"all of them. Start {state.primary} to lose nothing. To accept a loss, run `{FLAG}`"

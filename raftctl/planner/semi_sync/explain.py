@@ -15,6 +15,7 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState
+from raftctl.cluster.zones import is_zoned
 from raftctl.planner.explanation import (
     Candidate,
     Explanation,
@@ -30,7 +31,6 @@ from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.semi_sync.failover import choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
-from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import BEHIND_SECONDS, ClusterView, receives
 
 replace = msgspec.structs.replace
@@ -128,13 +128,12 @@ def _trails(state: ClusterState, view: ClusterView, member: str) -> bool:
     return not (primary.executed_long_ago & primary.report.on_disk) <= report.on_disk
 
 
-def _levelled(state: ClusterState, view: ClusterView) -> ClusterView:
+def _levelled(state: ClusterState, view: ClusterView, lost: Collection[str] = ()) -> ClusterView:
     """Return `view` as if all receiving replicas had been observed at the same moment.
 
     Under load, the one that was observed last has the most. That says nothing about the moment of a fault."""
-    reports, everything = _receiving(state, view), GTIDSet()
-    for report in reports.values():
-        everything |= report.on_disk - report.errant - report.harmless
+    reports = _receiving(state, view)
+    everything = GTIDSet.union_of(r.on_disk - r.errant - r.harmless for m, r in reports.items() if m not in lost)
     return _receive(view, reports, everything)
 
 
@@ -166,7 +165,7 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
     if (primary := view.members.get(state.primary)) and primary.report.unreplicated and not state.is_async:
         cause = f"no automatic failover: only {state.primary} has {primary.report.unreplicated.count()} transactions"
         return Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(cause,), cause=cause)
-    gone, level = (*lost, state.primary), _levelled(state, view)
+    gone, level = (*lost, state.primary), _levelled(state, view, lost)
     found = _failover(state, level, lost, _without(state, level, gone))
     if not found.serving:
         return found
@@ -260,7 +259,7 @@ def _first_write(
         return False, f"writes wait: {slow.text}"
     if own := failures_in(state, view, chosen.target).get(chosen.target):
         return False, f"it may not become writable: {own}"
-    others = [one for one in candidates if one.name not in (chosen.target, *lost)]
+    others = [one for one in candidates if one.name not in (chosen.target, *lost, *chosen.passive)]
     hindered = {one.name: why for one in others if (why := _cannot_follow(state, view, chosen, one))}
     able = [one.name for one in others if one.name not in hindered]
     if len(able) < chosen.required_acks:
@@ -294,13 +293,13 @@ def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one:
 
 def _others_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...], *, votes: str) -> Explanation:
     member, needed = lost[0], state.source_acks
-    others = [m for m in state.data_members if m not in (state.primary, *lost)]
+    others = [m for m in state.data_members if m not in (state.primary, *lost, *state.passive)]
     hindered = {m: why for m in others if (why := _cannot_acknowledge(state, view, m))}
     able = [m for m in others if m not in hindered]
     serving, line = True, f"{state.primary} stays primary: writes do not wait for {member}. {votes}"
     if len(able) < needed:
         serving, line = _too_few(state, view, needed, able, hindered)
-    elif member in state.sync_set:
+    elif set(lost) & set(state.acknowledgers):
         line = f"{state.primary} stays primary: acknowledgements from {', '.join(able) or 'nobody'}, needed: {needed}"
     return Explanation(member, role_of(state, member), serving, outcome=(line,), cause="" if serving else line)
 
@@ -320,7 +319,7 @@ def _cannot_acknowledge(state: ClusterState, view: ClusterView, member: str) -> 
         channel = report.observation.channel if report.observation else None
         error = f": {channel.receiver_error}" if channel and channel.receiver_error else ""
         return f"{member} does not receive from {state.primary}{error}"
-    if not acknowledges(state, report) or member not in able_without(state, view, state.primary):
+    if not acknowledges(state, report):
         hindrance = why_not_ready(report)
         return hindrance.text if hindrance else f"{member} does not acknowledge"
     if _trails(state, view, member):
@@ -334,7 +333,9 @@ def _too_few(
     # A replica that receives stays in the sync set, however far behind it is. So commits wait for it.
     if state.settings.durability_policy == "available" and not any(_trails(state, view, m) for m in hindered):
         rest = f"acknowledgements from {len(able) or 'none'} of the replicas"
-        return True, f"writes wait some seconds, then continue with {rest}"
+        how = "in one zone" if is_zoned(state) else f"with {rest}"
+        return True, f"writes wait some seconds, then continue {how}"
     have = f"only {', '.join(able)}" if able else "none"
-    waits = f"writes wait: each needs {needed} of the replicas, and {have} can acknowledge"
+    where = " in other zones" if is_zoned(state) else ""
+    waits = f"writes wait: each needs {needed} of the replicas{where}, and {have} can acknowledge"
     return False, "; ".join([waits, *hindered.values()])

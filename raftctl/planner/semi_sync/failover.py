@@ -13,6 +13,8 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import is_zoned, passive_under, rank, zones_of
+from raftctl.planner.explanation import why_not_ready
 from raftctl.planner.forced import choose_data
 from raftctl.planner.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.local.errant_repair import dispensable
@@ -109,7 +111,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
 
 def _replicas_heard_seconds(state: ClusterState, view: ClusterView) -> float:
     """Return how long enough replicas for a failover have been reporting. All controllers may just be returning."""
-    heard = sorted(view.members[m].heard_seconds for m in state.sync_set if m != state.primary and view.up(state, m))
+    heard = sorted(view.members[m].heard_seconds for m in state.acknowledgers if view.up(state, m))
     return min(heard[-max(state.fence_quorum(), 1) :], default=0.0)
 
 
@@ -181,15 +183,24 @@ def _wait_for_more(
 
     Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
     durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target,
-    or for one that is not drained.
+    for one that is not drained, or for one whose zone matters.
     Wait longer to promote the failed primary again: its fault may last, and no replica could replace it then."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     is_same = made.target == state.previous_primary and not state.target
     needed = is_same or made.required_acks < state.required_acks or state.target in late
-    needed = needed or made.target in state.drains
+    needed = needed or made.target in state.drains or any(_zone_matters(state, view, m, made.target) for m in late)
     if not needed or not late or view.waited_seconds > (SUCCESSOR_SECONDS if is_same else MORE_REPORTERS_SECONDS):
         return None
     return [Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m) for m in late]
+
+
+def _zone_matters(state: ClusterState, view: ClusterView, member: str, target: str) -> bool:
+    """Whether a replica is passive, or in a better zone than `target`. Not if it may be lost with the primary."""
+    seen = view.members[member]
+    if seen.hung_up_seconds is not None or seen.age >= 2 * state.settings.report_interval:
+        return False
+    is_better = len(zones_of(state, (member, target))) > 1 and rank(state, member) < rank(state, target)
+    return is_better or member in state.passive
 
 
 def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport]) -> tuple[str, list[Refusal]]:
@@ -222,12 +233,16 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= holds and not report.unfit)
     others = ", ".join(m for m in pool if m != target)
     flaw = f"; it {pool[target].fitness.missing_rows}" if pool[target].fitness.missing_rows else ""
+    passive = passive_under(state, target, sync_set)
+    if is_zoned(state) and len(zones_of(state, sync_set)) == 1:
+        flaw += "; no replica in another zone is left to acknowledge"
     return Promote(
         based_on=state.version,
         target=target,
         certificate=holds - dispensable(state, pool.values()),
         sync_set=sync_set,
-        required_acks=wanted_acks(state, sync_set),
+        passive=passive,
+        required_acks=wanted_acks(state, set(sync_set) - set(passive)),
         locked=tuple(m for m in state.data_members if m not in sync_set),
         proof=proof,
         reporters=tuple(pool),
@@ -254,16 +269,25 @@ def _proofs(
     replicas = {m: r for m, r in _testifying(state, fenced).items() if m != state.previous_primary}
     if (
         state.required_acks > 0
-        and len(replicas) >= max(state.fence_quorum(), 1)
+        and len(replicas.keys() - set(state.passive)) >= state.fence_quorum()
         and not _outsiders_may_ack(state, view)
     ):
-        proofs.append((Proof.REPLICAS_FENCED, replicas))
+        proofs += [(Proof.REPLICAS_FENCED, pool) for pool in _pools(state, replicas)]
     previous = fenced.get(state.previous_primary)
     if previous and previous_primary_proves(state) and not _has_gone_backwards(state, view, previous):
         proofs.append((Proof.PRIMARY_FENCED, fenced))
     if state.is_async and len(fenced) >= state.fence_quorum() and lease_is_over(state, view):
         proofs.append((Proof.ASYNC_MAJORITY, fenced))
     return proofs
+
+
+def _pools(state: ClusterState, replicas: dict[str, MemberReport]) -> list[dict[str, MemberReport]]:
+    """Return the sets of candidates to try. A passive replica is often ahead, by writes that nobody has acknowledged.
+
+    If it is slow or cannot be promoted, it must not hold up the others."""
+    slow = tuple(m for m in state.passive if m in replicas and why_not_ready(replicas[m]))
+    pools = ({m: r for m, r in replicas.items() if m not in out} for out in dict.fromkeys((slow, state.passive, ())))
+    return [pool for pool in pools if pool]
 
 
 def _has_gone_backwards(state: ClusterState, view: ClusterView, primary: MemberReport) -> bool:
@@ -333,21 +357,22 @@ def _ineligible(
     return None
 
 
-def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, int, str]:
+def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, tuple[bool, int, bool], str]:
     """Sort key for candidates with equal data. The lowest key wins.
 
     The requested target wins. Next, avoid a member that is drained, or will be removed, rebuilt or made async. Next,
-    avoid the failed primary. Then the highest priority decides, and finally the name."""
+    avoid the failed primary. Then zone and priority decide, and finally the name."""
     return (
         member != state.target,
         state.is_to_go(member) or member in state.drains,
         member == state.previous_primary,
-        -state.members[member].priority,
+        rank(state, member),
         member,
     )
 
 
 def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]) -> list[Refusal]:
+    fenced = {m: report for m, report in fenced.items() if m not in state.passive}
     count = len(_testifying(state, fenced))
     if count >= state.fence_quorum() and (state.required_acks == 0 or _outsiders_may_ack(state, view)):
         how = "may commit with an outsider's acknowledgement" if state.required_acks else "can commit without replicas"
@@ -359,7 +384,7 @@ def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberRe
         is_enough = len(fenced) >= state.fence_quorum() and view.waited_seconds >= SUCCESSOR_SECONDS
         refusals += [*forgotten, *([would_lose(state, view, fenced.values()) or accept] if is_enough else [])]
     for m in state.sync_set:
-        if m in fenced:
+        if m in fenced or m in state.passive:
             continue
         if view.up(state, m) is None:
             refusals.append(view.why_not_up(state, m))

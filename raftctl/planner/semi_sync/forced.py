@@ -71,4 +71,4 @@ def explain_deadlock(state: ClusterState, view: ClusterView) -> Refusal | None:
 
 def proves_all_acknowledged(state: ClusterState, replicas: Collection[str]) -> bool:
     """Whether `replicas` together have every acknowledged write of the last primary (rule R3)."""
-    return state.required_acks > 0 and len(replicas) >= state.fence_quorum()
+    return state.required_acks > 0 and len(set(replicas) - set(state.passive)) >= state.fence_quorum()

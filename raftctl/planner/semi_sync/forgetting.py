@@ -39,9 +39,11 @@ def why_forgotten(state: ClusterState, reports: Iterable[MemberReport]) -> list[
 # --- the replica --------------------------------------------------------------------------------------
 
 
-def keep_syncing(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
-    """Return the action that makes a replica that acknowledges follow `acknowledge_from`."""
-    if state.settings.acknowledge_from == "memory":
+def keep_syncing(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
+    """Return the action that makes a replica that acknowledges follow `acknowledge_from`.
+
+    A passive one gets the mark too, so that it is not promoted with a relay log that a power cut has torn."""
+    if state.settings.acknowledge_from == "memory" or me in state.passive:
         return (do.SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
     return sync_for_good(context) if seen.relay_log_synced else (do.SyncRelayLog(each_event=True),)
 
@@ -57,7 +59,11 @@ def secure_for_change(
     """Return what keeps a replica's word valid if it loses power during a change of primary."""
     if state.phase is Phase.FAILOVER:
         return sync_for_good(context) if context.epoch_seconds >= FAILOVER_SECONDS else ()
-    if me != state.target or not context.unsynced or seen.gtid_received <= seen.gtid_executed:
+    if me != state.target or seen.gtid_received <= seen.gtid_executed:
+        return ()
+    if me in state.passive:
+        return (do.WaitApplied(),)
+    if not context.unsynced:
         return ()
     return sync_for_good(context) if context.epoch_seconds >= SWITCHOVER_SECONDS else (do.WaitApplied(),)
 

@@ -11,6 +11,7 @@ from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import is_zoned
 from raftctl.planner.lease import better_leaders
 from raftctl.planner.member_changes import keep_members
 from raftctl.planner.membership import Membership
@@ -21,7 +22,7 @@ from raftctl.planner.semi_sync.diagnosis import cannot_apply, hearing, infeasibl
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
-from raftctl.planner.semi_sync.sync_set import able_without, admit, maintain
+from raftctl.planner.semi_sync.sync_set import able_without, admit, joins, maintain
 from raftctl.planner.view import ClusterView
 
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
@@ -110,7 +111,7 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
     if outside and is_promoting:
         return CompletePromotion(based_on=state.version)  # only then may the sync set change
     admitted = next((m for m in outside if m not in state.locked), "")
-    return GrowSyncSet(based_on=state.version, member=admitted) if admitted and state.phase is Phase.STEADY else None
+    return joins(state, admitted) if admitted and state.phase is Phase.STEADY else None
 
 
 def _why_stuck(state: ClusterState, view: ClusterView, report: MemberReport, seen: MySQLObservation) -> str:
@@ -168,6 +169,10 @@ def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) ->
     after = msgspec.structs.replace(state, leaving=name)
     needed = wanted_acks(after, ()) or min(state.required_acks, 1)  # for a single member, wanted_acks is 0
     able = len(able_without(state, view, name)) - (name == state.primary)  # one replica must replace the primary
+    if is_zoned(state):  # a passive replica may acknowledge to the next primary
+        able = int(
+            can_commit(state, [m for m in state.sync_set if m not in (name, *state.locked) and view.up(state, m)])
+        )
     if name in state.sync_set and able < needed:
         return _would_lose_durability(state, name, needed)
     return _would_lose_durability(state, name, needed) if len(after.lasting_data_members) - 1 < needed else None

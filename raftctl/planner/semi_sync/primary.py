@@ -61,9 +61,9 @@ def _too_many_locked_out(state: ClusterState) -> bool:
     """Whether too few replicas can acknowledge commits, because some accounts are locked.
 
     True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas."""
-    able = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
+    able = state.unlocked_acknowledgers
     strict = state.settings.durability_policy == "strict"
-    return strict and bool(set(state.locked) & set(state.sync_set)) and len(able) < state.source_acks
+    return strict and bool(set(state.locked) & set(state.acknowledgers)) and len(able) < state.source_acks
 
 
 def _may_open(state: ClusterState, seen: MySQLObservation) -> bool:
@@ -186,9 +186,9 @@ def terms_for(state: ClusterState, me: str, server_uuids: Mapping[str, str]) -> 
     """Return the terms of the failsafe (rule R14) for `me`, None if it must be fenced when its lease ends.
 
     The terms may be used long after `state`. Each quorum excludes one way to another primary:
-    - k replicas of the sync set: a failover needs all but k - 1 of them to stop (rule R3).
+    - k replicas that may acknowledge: a failover needs all but k - 1 of them to stop (rule R3).
     - A majority of the data members: `durability` may have become `async`, whose failover stops such a majority.
-    - A majority of all members: `force-members` counts on a lost minority being fenced (rule R10)."""
+    - A majority of the voters: `force-members` counts on a lost minority being fenced (rule R10)."""
     if not state.engine.traits.counts_acks or state.primary != me or not state.required_acks:
         return None
 
@@ -197,7 +197,7 @@ def terms_for(state: ClusterState, me: str, server_uuids: Mapping[str, str]) -> 
 
     return Terms(
         seconds=state.settings.lease_ttl,
-        sync_set=Quorum(replicas(set(state.sync_set) - set(state.locked)), state.required_acks),
+        sync_set=Quorum(replicas(state.unlocked_acknowledgers), state.required_acks),
         data_members=Quorum(replicas(state.data_members), len(state.data_members) // 2),
-        members=Quorum(replicas(state.members), len(state.members) // 2),
+        members=Quorum(replicas(state.voting_members), len(state.voting_members) // 2),
     )

@@ -91,7 +91,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(kept)
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
-    acknowledging = me in state.sync_set and state.source_acks > 0 and not context.unfit
+    acknowledging = me in state.acknowledgers and state.source_acks > 0 and not context.unfit
     if context.has_twin:  # its source would end the other member's connection, or it would skip transactions
         return LocalPlan((do.StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
     is_sound = not (context.incomplete or (context.lost and has_lost_its_data(state, me, seen)))
@@ -100,7 +100,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
         plan = LocalPlan((do.SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
         return _or_leave(state, me, seen, plan, context)
-    syncing = keep_syncing(state, seen, context) if acknowledging else sync_for_good(context)
+    syncing = keep_syncing(state, me, seen, context) if acknowledging or me in state.passive else sync_for_good(context)
     if syncing and acknowledging and not seen.relay_log_synced:
         return LocalPlan(syncing)
     plan = _follow(state, me, seen, context)

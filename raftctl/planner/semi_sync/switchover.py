@@ -13,11 +13,12 @@ from raftctl.cluster.commands import (
     Proof,
     StopWrites,
 )
-from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.member_changes import switchover_target
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
@@ -29,6 +30,7 @@ from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 
 PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
 PREPARE_FAILING_SECONDS = 2.0  # the same for a replica that is lost, or reports an error
+PASSIVE_SECONDS = 0.3  # the longest wait for the word of a replica that becomes passive; a late one is locked out
 SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if writes have been stopped for this long
 
 
@@ -54,6 +56,8 @@ def request_switchover(
 
 
 def _nobody_follows(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
+    if is_zoned(state) and not can_commit(state, [m for m in state.sync_set if view.up(state, m)]):
+        return Refusal(Reason.WOULD_LOSE_DURABILITY, f"no replica in another zone could follow {member}", member)
     failed = failures_in(state, view, member)
     if not failed or can_serve(state, view, member):
         return None
@@ -76,10 +80,11 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
 
     These replicas can acknowledge the target's first write at once. The old primary keeps enough replicas for its own
     commits. If it crashes now, no write is lost: a replica keeps its transactions when its source changes (R3, R6)."""
-    others = [m for m in state.sync_set if m not in (state.primary, target, *state.locked)]
+    others = [m for m in state.unlocked_acknowledgers if m != target]
     receiving = [m for m in others if receives(state, view.up(state, m))]
     fit = [m for m in receiving if unfit(state, view, m) is None]  # a lagging replica would have to catch up first
-    stay = state.source_acks - 1 - (len(receiving) - len(fit))
+    fit = [m for m in fit if not is_too_near(state, m, target)]
+    stay = state.source_acks - (target not in state.passive) - (len(receiving) - len(fit))
     return tuple(fit[max(stay, 0) :])
 
 
@@ -208,26 +213,46 @@ def advance_switchover(
     final = view.report(state, previous)
     if final is None or final.fenced_epoch != state.epoch:
         return _wait(state, view, Refusal(Reason.NOT_FENCED, f"{previous} is still finishing its writes", previous))
-    if report is None or not final.holds <= _durable(report):
+    if report is None or not final.holds <= _durable(state, report):
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)
         )
+    near = passive_under(
+        state, target, [m for m in state.sync_set if m not in state.locked or is_too_near(state, m, target)]
+    )
+    doubtful = {m for m in near if not _cannot_acknowledge_to_target(state, view, m)}
+    if (late := [m for m in near if m in doubtful and view.up(state, m)]) and view.waited_seconds < PASSIVE_SECONDS:
+        return [Refusal(Reason.NOT_FENCED, f"{m} may still acknowledge writes", m) for m in late]
     return Promote(
         based_on=state.version,
         target=target,
-        certificate=_durable(report) - dispensable(state, (final, report)),
-        sync_set=state.sync_set,
-        required_acks=wanted_acks(state, state.sync_set),
-        locked=state.locked,
+        certificate=_durable(state, report) - dispensable(state, (final, report)),
+        sync_set=tuple(m for m in state.sync_set if m not in doubtful),
+        passive=tuple(m for m in near if m not in doubtful),
+        required_acks=wanted_acks(state, set(state.sync_set) - set(near)),
+        locked=tuple(sorted({*state.locked, *doubtful})),
         proof=Proof.PRIMARY_FENCED,
         reporters=(previous, target),
         why=f"{previous} is read-only and {target} has all its transactions",
     )
 
 
-def _durable(report: MemberReport) -> GTIDSet:
-    """Return what the member keeps if it loses power (rule R13)."""
-    return report.observation.gtid_executed if report.unsynced and report.observation else report.on_disk
+def _cannot_acknowledge_to_target(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the member follows the target only after its controller has learned that it is passive (rule R20).
+
+    It may still be connected to the target from an earlier epoch, or from a switchover that was given up."""
+    report = view.up(state, member)
+    seen = report.observation if report and report.epoch == state.epoch else None
+    return seen is not None and (seen.channel is None or seen.channel.source != state.members[state.target].mysql)
+
+
+def _durable(state: ClusterState, report: MemberReport) -> GTIDSet:
+    """Return what the member keeps if it loses power (rule R13). It syncs its relay log only while it acknowledges."""
+    seen = report.observation
+    if seen is None:
+        return report.on_disk
+    is_unsynced = report.unsynced or (state.source_acks > 0 and not seen.semi_sync.replica_enabled)
+    return seen.gtid_executed if is_unsynced else report.on_disk
 
 
 def _wait(state: ClusterState, view: ClusterView, refusal: Refusal) -> AbortSwitchover | list[Refusal]:

@@ -7,7 +7,10 @@ Adding has two steps too. `Admit` unlocks the account: the replica replicates, b
 follows when the replica has nearly caught up. Adding is always safe: it removes no copy of an acknowledged write.
 
 With `durability_policy: available`, commits wait for fewer replicas while some are missing. If commits wait for no
-replica at all, only the primary is known to have every write. No other member is then promoted."""
+replica at all, only the primary is known to have every write. No other member is then promoted.
+
+With `durability: zone`, replicas in the primary's zone join as passive ones (rule R20). To let one acknowledge is as
+safe as adding it. To make one passive, it is removed and added again."""
 
 from __future__ import annotations
 
@@ -16,6 +19,7 @@ from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import is_too_near, is_zoned
 from raftctl.planner.view import ClusterView, receives
 
 Change = Lockout | ShrinkSyncSet | Admit | GrowSyncSet | ChangeAcks
@@ -29,7 +33,9 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
     """Return the next change to the semi-sync setup, or None if none is needed now.
 
     The setup says which replicas may acknowledge writes, and how many acknowledgements a write needs."""
-    change: Change | None
+    change: Change | None = _activate(state, view)
+    if change is not None and (state.phase is Phase.STEADY or _is_due_early(state, change)):
+        return change
     for member in state.data_members:
         if member == state.primary:
             continue
@@ -37,8 +43,7 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
             rests = member in view.resting and len(able_without(state, view, member)) >= max(1, state.required_acks)
             change = _shrink(state, view, member) or (None if rests else admit(state, view, member))
         elif member in state.sync_set:
-            leaves = _let_go if state.is_to_go(member) else _lockout
-            change = _shut_out(state, view, member) or leaves(state, view, member)
+            change = _leaves(state, view, member) or _deactivate(state, view, member)
         else:
             change = _grow(state, view, member)
         if change is not None and (state.phase is Phase.STEADY or _is_due_early(state, change)):
@@ -68,8 +73,17 @@ def _on_disk(report: MemberReport | None) -> MySQLObservation | None:
 
 def able_without(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas in the sync set, except `member`, that can acknowledge now."""
-    rest = _unlocked_replicas(state, without=member)
-    return [m for m in rest if (report := view.up(state, m)) and receives(state, report) and not report.unfit]
+    return [m for m in state.unlocked_acknowledgers if m != member and _works(state, view, m)]
+
+
+def _works(state: ClusterState, view: ClusterView, member: str) -> bool:
+    report = view.up(state, member)
+    return report is not None and receives(state, report) and not report.unfit
+
+
+def _leaves(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
+    leaves = _let_go if state.is_to_go(member) else _lockout
+    return _shut_out(state, view, member) or leaves(state, view, member)
 
 
 def _shut_out(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
@@ -118,7 +132,7 @@ def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> boo
     before = _observation(primary.earlier if primary else None)
     if source is None or view.up(state, member) or len(able_without(state, view, member)) >= state.required_acks:
         return False
-    if set(state.locked) & set(state.sync_set):
+    if set(state.locked) & set(state.acknowledgers):
         return False  # a locked-out member must leave the sync set, and this member's silence would block that
     # `clients` alone is not reliable: MySQL may count a dead replica as connected for 16 minutes.
     waits = before is not None and bool(source.gtid_owned & before.gtid_owned)
@@ -174,17 +188,13 @@ def _is_left_closed(state: ClusterState, view: ClusterView, report: MemberReport
     source = _observation(report)
     if source is None or report.epoch != state.epoch or not state.required_gtids <= source.holds:
         return False
-    missing = [m for m in _unlocked_replicas(state) if not receives(state, view.up(state, m))]
+    missing = [m for m in state.unlocked_acknowledgers if not receives(state, view.up(state, m))]
     away = [view.members[m].receiving_age if m in view.members else float("inf") for m in missing]
     stayed_on = bool(away) and max(away) < view.members[state.primary].heard_seconds < float("inf")
     # A replica that is up has only been waiting for this primary, and may have writes that the primary has lost.
     are_down = all(view.up(state, m) is None for m in missing)
     patience = GRACE_SECONDS if stayed_on and are_down else GONE_SECONDS
     return source.semi_sync.clients < state.source_acks and min([view.listening_seconds, *away]) >= patience
-
-
-def _unlocked_replicas(state: ClusterState, *, without: str = "") -> list[str]:
-    return [m for m in state.sync_set if m not in (without, state.primary, *state.locked)]
 
 
 def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSet | None:
@@ -195,7 +205,7 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
     if member not in state.sync_set:
         return None
     leavers = tuple(m for m in state.sync_set if m in state.locked)
-    rest = _unlocked_replicas(state)
+    rest = state.unlocked_acknowledgers
     lowered = state.settings.durability_policy == "available"
     acks = min(state.required_acks, wanted_acks(state, (state.primary, *rest))) if lowered else state.required_acks
     report = view.report(state, state.primary)
@@ -233,7 +243,7 @@ def _leave_short(
     )
 
 
-def _holders(state: ClusterState, view: ClusterView, members: list[str]) -> list[str]:
+def _holders(state: ClusterState, view: ClusterView, members: tuple[str, ...]) -> list[str]:
     """Return the `members` that have caught up and have the primary's transactions on disk."""
     seen = view.members[state.primary]
     # Only the transactions from before the primary's last account lock, or its last new `source_acks`, matter.
@@ -256,8 +266,8 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     applies it. An increase raises `source_acks` first, and `required_acks` only when that many replicas
     have every earlier write."""
     k, waits = state.required_acks, state.source_acks
-    wanted = wanted_acks(state, state.sync_set)
-    replicas = _unlocked_replicas(state)
+    wanted = _wanted(state, view)
+    replicas = state.unlocked_acknowledgers
     if wanted < waits:
         lower = min(k, wanted)
         return ChangeAcks(based_on=state.version, required_acks=lower, source_acks=wanted, why="fewer are wanted")
@@ -298,6 +308,8 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
         return None
     stays_out = state.is_to_go(member) and (member in state.sync_set or member == state.leaving)
     if stays_out and not _is_needed_after_all(state, view, member):
+        return None
+    if member in state.acknowledgers and _is_replaced(state, member, _far(state, view)):
         return None
     if (report.errant or report.needs_rebuild or report.unfit) and member in state.sync_set:
         return None  # it must leave the sync set first; after that, it needs its account for the rebuild
@@ -349,4 +361,61 @@ def _grow(state: ClusterState, view: ClusterView, member: str) -> GrowSyncSet | 
         return None
     if not _has_nearly_caught_up(state, view, member) or not state.required_gtids <= observation.holds:
         return None
-    return GrowSyncSet(based_on=state.version, member=member)
+    return joins(state, member)
+
+
+def joins(state: ClusterState, member: str) -> GrowSyncSet:
+    is_near = is_too_near(state, member, state.primary)
+    why = "may take over, but does not acknowledge: it is in the primary's zone" if is_near else ""
+    return GrowSyncSet(based_on=state.version, member=member, passive=is_near, why=why)
+
+
+# --- who acknowledges, with `durability: zone` and on the way from it (rule R20) ----------------------
+
+
+def _far(state: ClusterState, view: ClusterView) -> list[str]:
+    """Return the replicas in other zones on which commits can rely."""
+    able = able_without(state, view, state.primary)
+    return [m for m in able if not is_too_near(state, m, state.primary) and not state.is_to_go(m)]
+
+
+def _is_replaced(state: ClusterState, member: str, far: list[str]) -> bool:
+    return is_too_near(state, member, state.primary) and len(far) >= max(state.source_acks, 1)
+
+
+def _wanted(state: ClusterState, view: ClusterView) -> int:
+    """Return the k to go for. A higher one stays until the primary's zone has stopped acknowledging, if it can."""
+    wanted = wanted_acks(state, (state.primary, *state.acknowledgers))
+    if any(is_too_near(state, m, state.primary) for m in state.acknowledgers):
+        return max(wanted, min(state.source_acks, len(_far(state, view))))
+    return wanted
+
+
+def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
+    """Begin to make a replica passive, once commits would not wait long for the other zones."""
+    if member in state.passive or not is_too_near(state, member, state.primary):
+        return None
+    ready = [m for m in _far(state, view) if _has_nearly_caught_up(state, view, m)]
+    ready = [m for m in ready if (seen := view.observation(state, m)) and seen.semi_sync.replica_status]
+    why = f"{member} stops acknowledging, because it is in the primary's zone"
+    return Lockout(based_on=state.version, member=member, why=why) if _is_replaced(state, member, ready) else None
+
+
+def _activate(state: ClusterState, view: ClusterView) -> GrowSyncSet | None:
+    for member in state.passive:
+        if member not in state.locked and _works(state, view, member) and (why := _why_active(state, view, member)):
+            return GrowSyncSet(based_on=state.version, member=member, why=f"acknowledges writes: {why}")
+    return None
+
+
+def _why_active(state: ClusterState, view: ClusterView, member: str) -> str:
+    if not is_zoned(state):
+        # Raise k first if the others suffice. Else a write could be neither in two zones nor on enough replicas.
+        is_rising = state.required_acks < wanted_acks(state, state.sync_set) <= len(_far(state, view))
+        return "" if is_rising and view.waited_seconds < GRACE_SECONDS else "its zone no longer matters"
+    if not is_too_near(state, member, state.primary):
+        return "it is outside the primary's zone"
+    far = [m for m in state.unlocked_acknowledgers if not is_too_near(state, m, state.primary)]
+    is_allowed = _may_lower(state, view) or not state.source_acks
+    is_alone = is_allowed and all(_leaves(state, view, m) for m in far)
+    return "no other zone can, so they are only in one zone" if is_alone else ""
