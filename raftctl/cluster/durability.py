@@ -91,6 +91,11 @@ def wanted_acks(state: ClusterState, sync_set: Collection[str]) -> int:
     return configured
 
 
+def may_lower_acks(state: ClusterState) -> bool:
+    """Whether k may fall to `wanted_acks` when replicas leave. With `zone`, a higher k is left from another setting."""
+    return state.settings.durability_policy == "available" or (is_zoned(state) and bool(state.unlocked_acknowledgers))
+
+
 def can_commit(state: ClusterState, members: Collection[str]) -> bool:
     """Whether `members` are enough for a primary and the replicas that must acknowledge its commits."""
     if is_zoned(state) and state.settings.durability_policy == "strict":

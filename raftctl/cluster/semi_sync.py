@@ -10,6 +10,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.durability import may_lower_acks
 from raftctl.cluster.membership import with_primary
 from raftctl.cluster.state import ClusterState, Phase, Settings
 
@@ -175,7 +176,7 @@ def _shrink(state: ClusterState, command: c.ShrinkSyncSet) -> ClusterState | Rej
         return Rejection.NOT_LOCKED
     rest = tuple(m for m in state.sync_set if m not in leavers)
     lowered = acks < state.required_acks
-    if acks > state.required_acks or (lowered and state.settings.durability_policy != "available"):
+    if acks > state.required_acks or (lowered and not may_lower_acks(state)):
         return Rejection.INVALID_ACKS
     if 0 <= acks < len(set(rest) - set(state.passive)):
         return replace(state, sync_set=rest, required_acks=acks, source_acks=acks)

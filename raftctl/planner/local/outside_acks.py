@@ -1,7 +1,7 @@
 """Keep an outsider's acknowledgement from standing in for a member's (rule R6).
 
 MySQL counts every reader that asks for semi-sync. With f such outsiders, k + f acknowledgements include k from members.
-A passive member that somebody has made acknowledge counts as an outsider (rule R20).
+A passive member that somebody has made acknowledge counts as an outsider, but is not expected back (rule R20).
 
 Raising that number is always safe. Lowering it is not: MySQL remembers what a reader has acknowledged after it has
 gone, and a lower number releases these commits. So it is lowered only when k members report all that was waiting."""
@@ -49,13 +49,13 @@ class OutsideAcks:
         self, state: ClusterState, seen: MySQLObservation, reports: Mapping[str, MemberReport], now: float
     ) -> MySQLObservation:
         """Take an observation, and each member's latest report. Return it with only members in `semi_sync.clients`."""
-        counted = (m for m in state.data_members if m not in state.passive)
-        uuids = {m: told.server_uuid if (told := _observed(reports, m)) else None for m in counted}
+        uuids = {m: told.server_uuid if (told := _observed(reports, m)) else None for m in state.data_members}
+        passive = {uuids.pop(m) for m in state.passive}
         present = [reader for reader in outsiders(seen.readers, uuids) if reader.acknowledges] if uuids else []
         servers: set[object] = {reader.server_uuid or reader.session for reader in present}
         members = max(0, seen.semi_sync.clients - len(present))
         stalled = self._stalled(seen, now)
-        self._expect(len(servers), stalled=bool(stalled), now=now)
+        self._expect(len(servers - passive), stalled=bool(stalled), now=now)
         # Wait for outsiders that are expected back too, if members can stand in for them. Then no look comes too late.
         spare = members - state.source_acks if state.phase is Phase.STEADY else 0
         wanted = max(len(servers), min(self._expected, spare))

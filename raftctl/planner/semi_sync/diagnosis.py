@@ -86,6 +86,10 @@ def unattached(state: ClusterState, view: ClusterView) -> str:
     shut_out = [m for m in replicas if view.members[m].shut_out_seconds >= SHUT_OUT_SECONDS]
     if not shut_out or len(replicas) - len(shut_out) >= state.required_acks:
         return ""
+    if state.settings.durability_policy == "available" and any(
+        receives(state, view.up(state, m)) for m in state.passive
+    ):
+        return ""  # the obstacle is between the zones, so the next primary would meet it too. Writes go on in this zone
     channel = _channel_from(state, view, shut_out[0], source=state.primary)
     error = f" (MySQL error {channel.receiver_error_code})" if channel and channel.receiver_error_code else ""
     error += ": max_connections is used up" if channel and channel.finds_no_connection else ""

@@ -20,7 +20,7 @@ from raftctl.planner.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
-from raftctl.planner.rehearsal import failures
+from raftctl.planner.rehearsal import failures, failures_in
 from raftctl.planner.semi_sync.diagnosis import (
     RESTART_SECONDS,
     Diagnosis,
@@ -195,12 +195,19 @@ def _wait_for_more(
 
 
 def _zone_matters(state: ClusterState, view: ClusterView, member: str, target: str) -> bool:
-    """Whether a replica is passive, or in a better zone than `target`. Not if it may be lost with the primary."""
-    seen = view.members[member]
-    if seen.hung_up_seconds is not None or seen.age >= 2 * state.settings.report_interval:
-        return False
+    """Whether a replica is worth a short wait: it is passive, or in a better zone than `target`."""
     is_better = len(zones_of(state, (member, target))) > 1 and rank(state, member) < rank(state, target)
-    return is_better or member in state.passive
+    return (is_better or member in state.passive) and not _has_just_left(state, view, member)
+
+
+def _has_just_left(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the member may be lost together with the primary, although its last report is still fresh."""
+    seen = view.members[member]
+    return seen.hung_up_seconds is not None or seen.age >= 3 * state.settings.report_interval
+
+
+def _flaws(view: ClusterView, report: MemberReport) -> tuple[bool, bool, bool]:
+    return bool(report.damage), bool(report.fitness.missing_rows), view.keeps_crashing(report.member)
 
 
 def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport]) -> tuple[str, list[Refusal]]:
@@ -208,7 +215,7 @@ def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport])
     refusals = eligibility(state, view, pool)
     eligible = [m for m, refusal in refusals.items() if refusal is None]
     # Promote a damaged member only if no other one has everything: that is better than losing a write.
-    flawed = {m: (bool(pool[m].damage), bool(pool[m].fitness.missing_rows), view.keeps_crashing(m)) for m in eligible}
+    flawed = {m: _flaws(view, pool[m]) for m in eligible}
     reports = {m: seen.report for m, seen in view.members.items()}
     failed = {m: 0 if m == state.target else len(failures(state, reports, m)) for m in eligible}  # rule R17
     chosen = min(eligible, key=lambda m: (*flawed[m], failed[m], *_preference(state, m)), default="")
@@ -236,6 +243,9 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     passive = passive_under(state, target, sync_set)
     if is_zoned(state) and len(zones_of(state, sync_set)) == 1:
         flaw += "; no replica in another zone is left to acknowledge"
+    if target in state.passive and proof is Proof.REPLICAS_FENCED and not accepts_failover(state):
+        # Its zone may be failing host by host. The next failover must not wait for what nobody has acknowledged.
+        holds &= _testified(state, pool)
     return Promote(
         based_on=state.version,
         target=target,
@@ -272,7 +282,7 @@ def _proofs(
         and len(replicas.keys() - set(state.passive)) >= state.fence_quorum()
         and not _outsiders_may_ack(state, view)
     ):
-        proofs += [(Proof.REPLICAS_FENCED, pool) for pool in _pools(state, replicas)]
+        proofs += [(Proof.REPLICAS_FENCED, pool) for pool in _pools(state, view, replicas)]
     previous = fenced.get(state.previous_primary)
     if previous and previous_primary_proves(state) and not _has_gone_backwards(state, view, previous):
         proofs.append((Proof.PRIMARY_FENCED, fenced))
@@ -281,13 +291,27 @@ def _proofs(
     return proofs
 
 
-def _pools(state: ClusterState, replicas: dict[str, MemberReport]) -> list[dict[str, MemberReport]]:
+def _pools(state: ClusterState, view: ClusterView, replicas: dict[str, MemberReport]) -> list[dict[str, MemberReport]]:
     """Return the sets of candidates to try. A passive replica is often ahead, by writes that nobody has acknowledged.
 
-    If it is slow or cannot be promoted, it must not hold up the others."""
-    slow = tuple(m for m in state.passive if m in replicas and why_not_ready(replicas[m]))
-    pools = ({m: r for m, r in replicas.items() if m not in out} for out in dict.fromkeys((slow, state.passive, ())))
+    These must neither make a poor candidate win, nor hold up the others."""
+    passive = [m for m in state.passive if m in replicas]
+    ahead = tuple(m for m in passive if not replicas[m].holds - replicas[m].harmless <= _testified(state, replicas))
+    sound = {m for m, report in replicas.items() if _is_sound(state, view, report)} if ahead else set()
+    poor = tuple(m for m in passive if _has_just_left(state, view, m) or (m in ahead and sound and m not in sound))
+    pools = ({m: r for m, r in replicas.items() if m not in out} for out in dict.fromkeys((poor, ahead, ())))
     return [pool for pool in pools if pool]
+
+
+def _is_sound(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
+    name = report.member
+    is_avoided = state.is_to_go(name) or name in state.drains or failures_in(state, view, name)
+    return not (is_avoided or any(_flaws(view, report)) or why_not_ready(report))
+
+
+def _testified(state: ClusterState, replicas: dict[str, MemberReport]) -> GTIDSet:
+    """Return all that may have been acknowledged, if enough of `replicas` are fenced (rule R3)."""
+    return state.required_gtids | GTIDSet.union_of(r.holds for m, r in replicas.items() if m not in state.passive)
 
 
 def _has_gone_backwards(state: ClusterState, view: ClusterView, primary: MemberReport) -> bool:

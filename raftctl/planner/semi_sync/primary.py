@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from raftctl.cluster.durability import may_lower_acks
 from raftctl.cluster.failsafe import Quorum, Terms
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
@@ -62,7 +63,7 @@ def _too_many_locked_out(state: ClusterState) -> bool:
 
     True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas."""
     able = state.unlocked_acknowledgers
-    strict = state.settings.durability_policy == "strict"
+    strict = not may_lower_acks(state)
     return strict and bool(set(state.locked) & set(state.acknowledgers)) and len(able) < state.source_acks
 
 
@@ -99,8 +100,9 @@ def _end_replication(state: ClusterState, seen: MySQLObservation, context: Local
 def _source_is_quiet(state: ClusterState, channel: Channel) -> bool:
     """Whether `channel` points to the previous primary, and that server can no longer commit.
 
-    During a promotion, `state.locked` contains the previous primary if that server might still commit."""
-    previous = state.members.get(state.previous_primary)
+    During a promotion, `state.locked` contains the previous primary if that server might still commit.
+    One that `force-members` has made an async member has no lock, and has proven nothing."""
+    previous = state.members[state.previous_primary] if state.previous_primary in state.data_members else None
     proven = state.phase is Phase.PROMOTING and state.previous_primary not in state.locked
     return proven and previous is not None and channel.source == previous.mysql
 

@@ -15,7 +15,7 @@ safe as adding it. To make one passive, it is removed and added again."""
 from __future__ import annotations
 
 from raftctl.cluster.commands import Admit, ChangeAcks, GrowSyncSet, Lockout, ShrinkSyncSet
-from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.durability import may_lower_acks, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
@@ -206,7 +206,7 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
         return None
     leavers = tuple(m for m in state.sync_set if m in state.locked)
     rest = state.unlocked_acknowledgers
-    lowered = state.settings.durability_policy == "available"
+    lowered = may_lower_acks(state)
     acks = min(state.required_acks, wanted_acks(state, (state.primary, *rest))) if lowered else state.required_acks
     report = view.report(state, state.primary)
     if report is None or report.version != state.version or not set(leavers) <= set(report.locked):
@@ -266,7 +266,7 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     applies it. An increase raises `source_acks` first, and `required_acks` only when that many replicas
     have every earlier write."""
     k, waits = state.required_acks, state.source_acks
-    wanted = _wanted(state, view)
+    wanted = _wanted(state)
     replicas = state.unlocked_acknowledgers
     if wanted < waits:
         lower = min(k, wanted)
@@ -309,7 +309,7 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
     stays_out = state.is_to_go(member) and (member in state.sync_set or member == state.leaving)
     if stays_out and not _is_needed_after_all(state, view, member):
         return None
-    if member in state.acknowledgers and _is_replaced(state, member, _far(state, view)):
+    if member in state.acknowledgers and is_too_near(state, member, state.primary) and _far(state, view):
         return None
     if (report.errant or report.needs_rebuild or report.unfit) and member in state.sync_set:
         return None  # it must leave the sync set first; after that, it needs its account for the rebuild
@@ -379,16 +379,11 @@ def _far(state: ClusterState, view: ClusterView) -> list[str]:
     return [m for m in able if not is_too_near(state, m, state.primary) and not state.is_to_go(m)]
 
 
-def _is_replaced(state: ClusterState, member: str, far: list[str]) -> bool:
-    return is_too_near(state, member, state.primary) and len(far) >= max(state.source_acks, 1)
-
-
-def _wanted(state: ClusterState, view: ClusterView) -> int:
-    """Return the k to go for. A higher one stays until the primary's zone has stopped acknowledging, if it can."""
+def _wanted(state: ClusterState) -> int:
+    """Return the k to go for. A higher one stays until the primary's zone has stopped acknowledging."""
     wanted = wanted_acks(state, (state.primary, *state.acknowledgers))
-    if any(is_too_near(state, m, state.primary) for m in state.acknowledgers):
-        return max(wanted, min(state.source_acks, len(_far(state, view))))
-    return wanted
+    is_mixed = len({is_too_near(state, m, state.primary) for m in state.acknowledgers}) > 1
+    return max(wanted, state.required_acks) if is_mixed else wanted
 
 
 def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
@@ -398,7 +393,7 @@ def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout 
     ready = [m for m in _far(state, view) if _has_nearly_caught_up(state, view, m)]
     ready = [m for m in ready if (seen := view.observation(state, m)) and seen.semi_sync.replica_status]
     why = f"{member} stops acknowledging, because it is in the primary's zone"
-    return Lockout(based_on=state.version, member=member, why=why) if _is_replaced(state, member, ready) else None
+    return Lockout(based_on=state.version, member=member, why=why) if ready else None
 
 
 def _activate(state: ClusterState, view: ClusterView) -> GrowSyncSet | None:

@@ -55,13 +55,13 @@ def test_a_server_id_is_given_only_if_it_is_certain():
     assert ids([msgspec.structs.replace(CDC, server_id=99), second], (99, ""), (98, "")) == [99, 98]
 
 
-def look(acks, *readers, waits, owned="", held="A:1-100", now=0.0):
+def look(acks, *readers, waits, owned="", held="A:1-100", now=0.0, state=STATE):
     """Observe the primary. `held`: what both replicas have reported."""
     clients = sum(reader.acknowledges for reader in readers)
     seen = a_source(acks=waits, clients=clients, readers=readers, owned=owned, waiting=int(bool(owned)))
     replicas = {f"db{n}": a_replica(server_uuid=f"uuid-{n}", received=held) for n in (2, 3)}
     reports = {name: a_report(name, state=STATE, seen=replica) for name, replica in replicas.items()}
-    return acks.note(STATE, seen, reports, now)
+    return acks.note(state, seen, reports, now)
 
 
 def test_each_outsider_that_acknowledges_counts_once():
@@ -165,3 +165,9 @@ def test_beside_an_outsider_a_failover_waits_for_the_old_lease(old, seconds, pro
         FAILOVER, a_view(FAILOVER, reports=reports, missing=() if old else ["db1"], version_seconds=seconds)
     )
     assert isinstance(chosen, Promote) if promotes else [one.reason for one in chosen] == [Reason.LEASE_NOT_EXPIRED]
+
+
+def test_a_passive_member_that_acknowledges_does_not_count_and_is_not_expected_back():
+    acks = OutsideAcks()
+    seen = look(acks, DB2, DB3, waits=1, state=a_state(passive=("db2",)))
+    assert (seen.semi_sync.clients, acks.extra, acks.are_about(0.0)) == (1, 1, False)
