@@ -80,7 +80,7 @@ class Member(msgspec.Struct, frozen=True):
 
     Addresses are `host:port`; `mysql` is None for a witness. `uid` is random: it distinguishes a host that was added
     later from an earlier host of the same name. `uid` is "" for the members from bootstrap.
-    Without a `vote`, it stays a learner in Raft. A data member always has one."""
+    Without a `vote`, it stays a learner in Raft. A data member that retires votes until it is async."""
 
     name: str
     role: MemberRole
@@ -298,7 +298,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     @property
     def voting_members(self) -> tuple[str, ...]:
         """The members that should vote, sorted. Raft's configuration follows one step at a time."""
-        return tuple(sorted(m.name for m in self.members.values() if m.vote))
+        return tuple(sorted(m.name for m in self.members.values() if m.vote or m.role is MemberRole.DATA))
 
     @property
     def acknowledgers(self) -> tuple[str, ...]:

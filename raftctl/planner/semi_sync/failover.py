@@ -344,7 +344,7 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     down = view.report(state, state.previous_primary)
     if down and down.epoch == state.epoch and down.mysql and down.mysql.state is MySQLState.DOWN:
         return True  # its controller knows the new epoch and will not enable writes again
-    stopped = [seen.fenced_seconds for seen in view.members.values() if seen.report.fenced_epoch == state.epoch]
+    stopped = [view.members[m].fenced_seconds for m in view.fenced(state, state.voting_members)]
     if min(stopped, default=float("inf")) < 1.25 * 2 * settings.lease_ttl:
         return False
     return view.version_seconds >= 1.25 * (2 * settings.lease_ttl + settings.election_timeout)
