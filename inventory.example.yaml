@@ -10,10 +10,12 @@ all:
           engine: semi-sync                    # or group (MySQL Group Replication): docs/understand/group-replication.md
 
           # How many replicas must have a transaction before its commit is acknowledged:
-          # majority (half of the data hosts) | all | async (none: a failover may lose writes) | a number
+          # majority (half of the data hosts) | all | async (none: a failover may lose writes) | a number |
+          # zone (one replica outside the primary's raftctl_zone)
           durability: majority
           # When too few replicas are left: strict (commits wait) | available (the number is lowered, and
-          # status says so). With two data hosts the default is available: else the loss of either stops all writes
+          # status says so). With two data hosts, or with `zone` and data hosts in two zones, the default is available:
+          # else the loss of either stops all writes
           durability_policy: strict
           # When a replica acknowledges: memory (once it has received the transaction) | disk (after an fsync of each
           # event: much slower). The default is for new clusters; a running one keeps its value. See docs/understand/failures.md
@@ -39,6 +41,7 @@ all:
           failover:
             automatic: true                    # false: raftctl only does what a person asks for
             cooldown: 1m                       # between two failovers for the same cause, if replicas still hear the primary
+            prefer_zone: none                  # a zone: the primary returns there once it has been well for one cooldown
 
           monitoring:
             enabled: true                      # Prometheus metrics at https://HOST:8008/metrics
@@ -77,7 +80,8 @@ all:
             # restic: /opt/restic/restic       # example; default: the restic in /usr/local/bin or /usr/bin
 
       hosts:
-        # If several replicas have the same data, the highest raftctl_priority wins. raftctl_zone is only for your information.
+        # If several replicas have the same data, the highest raftctl_priority wins. Then the old primary's zone does.
+        # raftctl_zone names what may fail as a whole, such as a data centre. failover.prefer_zone counts before priority.
         db1: {ansible_host: 192.0.2.11, raftctl_zone: a, raftctl_priority: 100}
         db2: {ansible_host: 192.0.2.12, raftctl_zone: b}
         db3: {ansible_host: 192.0.2.13, raftctl_zone: c}
@@ -92,6 +96,7 @@ all:
 
 # Further variables of a host, with their defaults:
 #   raftctl_address: ansible_host              where the other members reach it, if not at ansible_host
+#   raftctl_vote: true                         false: an async member or a witness that does not count for the majority
 #   raftctl_mysql_port, raftctl_mysql_socket, raftctl_mysql_service   if not the cluster's
 #   raftctl_vip_interface                      if not the cluster's vip.interface
 #   ansible_become: true                       sudo, without a password, when the user is not root

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+import re
+from collections.abc import Collection, Iterable
 
 from raftctl.cluster import vip
-from raftctl.cluster.state import DEFAULT_ENGINE, ZONE_DURABILITY, ClusterState, Engine, Settings
-from raftctl.cluster.zones import is_zoned, zones_of
+from raftctl.cluster.membership import ZONE_LENGTH_MAX
+from raftctl.cluster.state import DEFAULT_ENGINE, ZONE_DURABILITY, ClusterState, Engine, Member, MemberRole, Settings
+from raftctl.cluster.zones import by_zone, is_zoned, zones_of
 from raftctl.errors import UsageError
 
 
@@ -26,11 +28,13 @@ def required_acks(settings: Settings, data_members: Collection[str]) -> int:
     return acks
 
 
-def default_policy(data_members: Collection[str]) -> str:
-    """Return the default `durability_policy`: `strict`, unless there are two data members.
+def default_policy(durability: str, members: Iterable[Member]) -> str:
+    """Return the default `durability_policy`: `strict`, unless one failure would then stop all writes.
 
-    Two data members get `available`, because `strict` would stop all writes if one of them fails."""
-    return "available" if len(data_members) == 2 else "strict"
+    That is so with two data members, and for `durability: zone` with data members in two zones."""
+    data = [member for member in members if member.role is MemberRole.DATA]
+    places = {member.zone if durability == ZONE_DURABILITY else member.name for member in data}
+    return "available" if len(places) == 2 else "strict"
 
 
 def describe(settings: Settings, data_members: Collection[str]) -> str:
@@ -68,6 +72,8 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
         return False
     if not vip.is_valid(settings.vip_address, settings.vip_interface):
         return False
+    if not re.fullmatch(rf"[^\x00-\x1f\x7f]{{0,{ZONE_LENGTH_MAX}}}", settings.failover_prefer_zone):
+        return False
     times = (settings.failover_cooldown, settings.heartbeat_interval, settings.election_timeout)
     if not all(map(math.isfinite, times)) or settings.failover_cooldown < 0:
         return False
@@ -78,6 +84,15 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
     except UsageError:
         return False
     return True
+
+
+def why_not_preferable(zone: str, members: Iterable[Member]) -> tuple[str, str] | None:
+    """Return why `failover.prefer_zone` cannot be `zone`, and what to do. None if it can."""
+    known = by_zone(member for member in members if member.role is MemberRole.DATA)
+    if not zone or zone in known:
+        return None
+    hint = f"the data members are in {', '.join(known)}" if known else "give the members their zones first"
+    return f"zone {zone} has no data member, so the primary cannot be there", hint
 
 
 def wanted_acks(state: ClusterState, sync_set: Collection[str]) -> int:

@@ -34,7 +34,6 @@ from raftctl.inventory.model import (
     Inventory,
     InventoryHost,
     SSHAccess,
-    data_names,
 )
 from raftctl.inventory.notify_settings import masked, notify_settings
 from raftctl.inventory.sources import read_inventory
@@ -48,6 +47,7 @@ SETTINGS = {
     "acknowledge_from": "acknowledge_from",
     "failover.automatic": "failover_automatic",
     "failover.cooldown": "failover_cooldown",
+    "failover.prefer_zone": "failover_prefer_zone",
     "raft.election_timeout": "election_timeout",
     "raft.heartbeat_interval": "heartbeat_interval",
     "vip.address": "vip_address",
@@ -308,9 +308,10 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     durability = top.text(
         "durability",
         "majority",
-        pattern=r"majority|all|async|[1-9][0-9]{0,2}",
-        form="majority, all, async or a number of replica acknowledgements",
+        pattern=r"majority|zone|all|async|[1-9][0-9]{0,2}",
+        form="majority, zone, all, async or a number of replica acknowledgements",
     )
+    usual_policy = default_policy(durability, (host.member for host in hosts))
     acknowledge_from = _acknowledge_from(top, engine)
     # Where it has no effect, a new cluster gets the value that needs no later cluster version.
     has_acks = engine.traits.counts_acks and durability != "async"
@@ -321,10 +322,11 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         engine=engine,
         settings=Settings(
             durability=durability,
-            durability_policy=top.word("durability_policy", default_policy(data_names(hosts)), ("strict", "available")),
+            durability_policy=top.word("durability_policy", usual_policy, ("strict", "available")),
             acknowledge_from=(acknowledge_from or "memory") if has_acks else "disk",
             failover_automatic=failover.boolean("automatic", True),
             failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
+            failover_prefer_zone="" if is_unset(failover.raw("prefer_zone")) else _zone(failover, "prefer_zone"),
             election_timeout=election_timeout,
             heartbeat_interval=raft.duration(
                 "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
@@ -334,6 +336,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         ),
         group_settings=group,
         acknowledge_from=acknowledge_from,
+        names_policy=top.raw("durability_policy") is not None,
         log_batch_size=raft.integer("log_batch_size", 100, low=1, high=10_000),
         monitoring=monitoring.boolean("enabled", True),
         admin=admin,
@@ -386,16 +389,24 @@ def _host(name: str, cluster: str, tree: GroupTree, path: Path, mysql: _MySQLDef
         api_port=own.port("api_port", model.API_PORT),
         directory=own.absolute_path("dir", model.DIRECTORY),
         services=own.absolute_path("services", ""),
-        zone=own.text("zone", "", pattern=_ZONE, form=f"text of at most {ZONE_LENGTH_MAX} characters"),
+        zone=_zone(own, "zone"),
         priority=own.integer("priority", 0, low=-PRIORITY_MAX, high=PRIORITY_MAX),
         python=_python(ansible),
         vip_interface=_interface_name(own, "vip_interface"),
+        vote=own.boolean("vote", True),
     )
+    if host.role is MemberRole.DATA and not host.vote:
+        hint = "set raftctl_role: async as well, or remove this"
+        own.fault("vote", "cannot be false for a data member: a member that may become primary votes", hint=hint)
     if host.has_mysql and not host.services:
         host = msgspec.structs.replace(host, unnamed=frozenset(key for key in mysql.unnamed if own.raw(key) is None))
     mistakes.check_names(name, variables, own.known)
     own.done()
     return host
+
+
+def _zone(fields: Fields, key: str) -> str:
+    return fields.text(key, "", pattern=_ZONE, form=f"text of at most {ZONE_LENGTH_MAX} characters")
 
 
 def _connection(ansible: Fields) -> ConnectionType:

@@ -81,6 +81,7 @@ class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
     python: str = PYTHON
     unnamed: frozenset[str] = frozenset()
     vip_interface: str = ""  # instead of the cluster's
+    vote: bool = True
 
     def found(self, **values: str | int) -> InventoryHost:
         """Return this host with `values` for those of its fields that are `unnamed`."""
@@ -98,6 +99,7 @@ class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
             mysql=join_address(self.address, self.mysql_port) if self.has_mysql else None,
             zone=self.zone,
             priority=self.priority,
+            vote=self.vote,
         )
 
     @property
@@ -148,6 +150,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     settings: Settings  # initial settings for a new cluster; a running cluster keeps its settings in the Raft log
     group_settings: dict[str, Any] = {}  # only the values set in the section `group`, keyed by field of `Settings`
     acknowledge_from: str = ""  # as the inventory names it; "" if it does not, and with the engine `group`
+    names_policy: bool = False  # whether the inventory sets `durability_policy`
     log_batch_size: int
     monitoring: bool
     admin: AdminLogin
@@ -162,6 +165,10 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
 
         It holds ca.crt, client.crt, client.key and secrets.json."""
         return self.path.absolute().parent / ".raftctl" / self.name
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        return tuple(host.name for host in self.hosts if host.vote)
 
     def host(self, name: str) -> InventoryHost:
         """Return the host. Raises UsageError if the cluster has no such host."""

@@ -5,9 +5,10 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator, Mapping
 
-from raftctl.cluster.durability import required_acks
+from raftctl.cluster.durability import required_acks, why_not_preferable
 from raftctl.cluster.names import in_account
-from raftctl.cluster.state import Engine, MemberRole
+from raftctl.cluster.state import ZONE_DURABILITY, Engine, MemberRole
+from raftctl.cluster.zones import why_unsuitable
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import fault, format_duration
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, data_names, join_address
@@ -51,11 +52,27 @@ def _check_members(cluster: ClusterInventory) -> None:
             fault((cluster.name, host.name), f"would have the same MySQL account as {other}", hint="rename one of them")
 
 
+def require_layout(cluster: ClusterInventory) -> None:
+    """Refuse a new cluster whose hosts do not suit its settings. Raises UsageError.
+
+    For a running cluster, the members in its log count, and the inventory may be ahead of them or behind."""
+    _require_zones(cluster)
+    require_odd_number(cluster)
+    if wrong := why_not_preferable(cluster.settings.failover_prefer_zone, cluster.members().values()):
+        fault((cluster.name, "raftctl", "failover", "prefer_zone"), wrong[0], hint=wrong[1])
+
+
+def _require_zones(cluster: ClusterInventory) -> None:
+    is_wanted = cluster.settings.durability == ZONE_DURABILITY
+    if is_wanted and (wrong := why_unsuitable(cluster.members().values(), cluster.engine)):
+        fault((cluster.name, "raftctl", "durability"), f"cannot be zone: {wrong[0]}", hint=wrong[1])
+
+
 def require_odd_number(cluster: ClusterInventory) -> None:
     """Refuse an even number of voters for a new cluster. Raises UsageError.
 
     A running cluster may have an even number of voters while its members change."""
-    if complaint := even_number(len(cluster.hosts)):
+    if complaint := even_number(len(cluster.voters)):
         hint = "add a host (raftctl_role: witness needs no MySQL) or remove one"
         fault((cluster.name,), f"has {complaint}", hint=hint)
 
@@ -74,6 +91,7 @@ def _check_durability(cluster: ClusterInventory) -> None:
     except UsageError as error:
         raise UsageError(f"{cluster.name} -> raftctl -> {error}", hint=error.hint) from None
     if cluster.engine is Engine.GROUP and cluster.settings.durability != "majority":
+        _require_zones(cluster)
         fault((cluster.name, "raftctl", "durability"), "must be majority: a MySQL group always waits for a majority")
 
 

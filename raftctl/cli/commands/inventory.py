@@ -79,6 +79,7 @@ def _host(host: InventoryHost, warnings: list[str]) -> dict[str, Any]:
         "name": host.name,
         "address": host.address,
         "role": host.role.value,
+        "vote": host.vote,
         "zone": host.zone,
         "priority": host.priority,
         "connection": host.connection.value,
@@ -108,7 +109,10 @@ def _cells(host: dict[str, Any]) -> list[Cell]:
     ssh = host["ssh"]
     login = f"{ssh['user'] or ''}@{join_address(ssh['host'], ssh['port'])}".removeprefix("@")
     texts = (
-        *(host[key] for key in ("name", "address", "role", "zone")),
+        host["name"],
+        host["address"],
+        host["role"] if host["vote"] else f"{host['role']}, no vote",
+        host["zone"],
         str(host["priority"]),
         login if host["connection"] == "ssh" else "local",
         ssh["jump"] or ssh["proxy_command"],
