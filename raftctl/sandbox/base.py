@@ -18,6 +18,7 @@ from typing import Final, Protocol
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.services import SANDBOX_POLL_SECONDS, ServiceManager, Unit
+from raftctl.inventory.load import parse_inventory
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.layout import Layout
@@ -127,11 +128,13 @@ class AnySandbox(abc.ABC):
         """Write DIR/inventory.yaml. It may have notification URLs, which are secrets."""
         write_private(self.inventory, layouts.inventory(self.directory, self.layout))
 
-    def add(self, *, witness: bool, progress: Progress = ignore_progress) -> str:
+    def add(self, *, witness: bool, vote: bool = True, zone: str = "", progress: Progress = ignore_progress) -> str:
         """Add a host to the sandbox and its inventory, start it, and return its name.
 
         The host runs a mysqld unless it is a witness. The host is not a member of the cluster yet."""
-        self.layout = layouts.extend(self.layout, witness=witness)
+        extended = layouts.extend(self.layout, witness=witness, vote=vote, zone=zone)
+        parse_inventory(layouts.inventory(self.directory, extended).encode(), self.inventory)  # refuses a wrong zone
+        self.layout = extended
         layouts.save(self.directory, self.layout)
         self.write_inventory()
         self.start_all(progress)

@@ -222,7 +222,7 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
         return _sandbox(directory, changed)
     layout = layouts.plan(directory, shape)
     _check_settings(directory, layout)
-    if complaint := even_number(len(layout.members)):
+    if complaint := even_number(shape.nodes + shape.witnesses):
         raise UsageError(f"a new cluster cannot have {complaint}", hint=f"use --witnesses {shape.witnesses + 1}")
     sandbox = _sandbox(directory, layout)
     layouts.save(directory, layout)

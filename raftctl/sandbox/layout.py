@@ -43,7 +43,8 @@ class Shape(msgspec.Struct, frozen=True):
 
     `settings`: the cluster's settings, such as {"failover.cooldown": "5s"}. `image`: if set, the hosts are containers
     based on it. `mysql_options`: the DBA's option files. `bootstrap`: if false, only the servers start.
-    `vip`: the cluster gets a virtual IP in the members' subnet."""
+    `vip`: the cluster gets a virtual IP in the members' subnet. `non_voters`: members with MySQL besides `nodes`.
+    `zones`: none, or one for each member: first the nodes, then the witnesses, then the non-voters."""
 
     nodes: int = 3
     witnesses: int = 0
@@ -53,6 +54,8 @@ class Shape(msgspec.Struct, frozen=True):
     mysql_options: tuple[OptionFile, ...] = ()
     bootstrap: bool = True
     vip: bool = False
+    non_voters: int = 0
+    zones: tuple[str, ...] = ()
 
     def lasting(self) -> Shape:
         """Return what cannot change later. It names the engine: `--engine semi-sync` changes nothing."""
@@ -72,7 +75,9 @@ def with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
     return {**settings, **{key: os.path.abspath(path) for key, path in paths.items()}}  # noqa: PTH100
 
 
-class SandboxMember(msgspec.Struct, frozen=True):
+class SandboxMember(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A host. `zone` and `vote` are what it began with: `member set` changes them only in the cluster."""
+
     name: str
     witness: bool
     address: str
@@ -80,6 +85,8 @@ class SandboxMember(msgspec.Struct, frozen=True):
     admin_port: int
     raft_port: int
     api_port: int
+    zone: str = ""
+    vote: bool = True
 
     @property
     def ports(self) -> tuple[int, ...]:
@@ -110,10 +117,19 @@ class Layout(msgspec.Struct, frozen=True):
     @property
     def shape(self) -> Shape:
         witnesses = sum(member.witness for member in self.members)
-        namespaces = bool(self.subnet) and not self.image
-        nodes = len(self.members) - witnesses
+        non_voters = sum(not member.vote for member in self.members)
+        zones = tuple(member.zone for member in sorted(self.members, key=lambda m: (not m.vote, m.witness)))
         return Shape(
-            nodes, witnesses, namespaces, self.settings, self.image, self.mysql_options, self.bootstrap, self.vip
+            nodes=len(self.members) - witnesses - non_voters,
+            witnesses=witnesses,
+            namespaces=bool(self.subnet) and not self.image,
+            settings=self.settings,
+            image=self.image,
+            mysql_options=self.mysql_options,
+            bootstrap=self.bootstrap,
+            vip=self.vip,
+            non_voters=non_voters,
+            zones=zones if any(zones) else (),
         )
 
     @property
@@ -161,13 +177,15 @@ class Layout(msgspec.Struct, frozen=True):
         )
 
 
-def extend(layout: Layout, *, witness: bool) -> Layout:
+def extend(layout: Layout, *, witness: bool, vote: bool = True, zone: str = "") -> Layout:
     """Return the layout with one more member.
 
     Raises UsageError if the sandbox would have too many members, HostError if no ports are free."""
     if len(layout.members) == _MEMBERS_MAX:
         raise UsageError(f"a sandbox has at most {_MEMBERS_MAX} members", hint="start another sandbox")
-    prefix = "w" if witness else "db"
+    if witness and not vote:
+        raise UsageError("a witness does nothing but vote", hint="omit --witness or --non-voter")
+    prefix = "w" if witness else "db" if vote else "r"
     name = next(name for n in range(1, _MEMBERS_MAX + 1) if (name := f"{prefix}{n}") not in layout.names)
     names = [*layout.names, name]
     if layout.subnet:
@@ -175,19 +193,27 @@ def extend(layout: Layout, *, witness: bool) -> Layout:
         ports = [_MYSQL_PORT, _ADMIN_PORT, _RAFT_PORT, _API_PORT]
     else:
         address, ports = LOOPBACK, free_ports(4, taken=[port for other in layout.members for port in other.ports])
-    member = SandboxMember(name, witness, address, *ports)
+    mysql_port, admin_port, raft_port, api_port = ports
+    member = SandboxMember(name, witness, address, mysql_port, admin_port, raft_port, api_port, zone, vote)
     return msgspec.structs.replace(layout, members=(*layout.members, member))
 
 
 def plan(directory: Path, shape: Shape) -> Layout:
     """Plan members with free addresses and ports. Writes nothing.
 
-    Members with data are called db1, db2, ..., witnesses w1, w2, ... Raises UsageError or HostError.
-    """
-    if shape.nodes < 1 or shape.witnesses < 0 or shape.nodes + shape.witnesses > _MEMBERS_MAX:
+    Members with data are called db1, db2, ..., witnesses w1, w2, ..., members that do not vote r1, r2, ...
+    Raises UsageError or HostError."""
+    voters = shape.nodes + shape.witnesses
+    count = voters + shape.non_voters
+    if shape.nodes < 1 or min(shape.witnesses, shape.non_voters) < 0 or count > _MEMBERS_MAX:
         raise UsageError(
             f"a sandbox has 1 to {_MEMBERS_MAX} members, at least one of them with data",
             hint="use for example --nodes 3, or --nodes 2 --witnesses 1",
+        )
+    if shape.zones and (len(shape.zones) != count or not all(shape.zones)):
+        raise UsageError(
+            f"--zones must name one zone for each member, and the sandbox has {count}",
+            hint="list the nodes, the witnesses, then the non-voters: --nodes 4 --witnesses 1 --zones a,a,b,b,c",
         )
     if not shape.image and len(os.fsencode(f"{directory}{_LONGEST_SOCKET}")) > SOCKET_PATH_BYTES_MAX:
         raise UsageError(
@@ -205,8 +231,8 @@ def plan(directory: Path, shape: Shape) -> Layout:
     layout = Layout(
         (), shape.settings, tag, subnet, shape.image, tuple(shape.mysql_options), shape.bootstrap, shape.vip
     )
-    for witness in [False] * shape.nodes + [True] * shape.witnesses:
-        layout = extend(layout, witness=witness)
+    for number, zone in enumerate(shape.zones or [""] * count):
+        layout = extend(layout, witness=shape.nodes <= number < voters, vote=number < voters, zone=zone)
     for file in shape.mysql_options:
         if file.member and layout.member(file.member).witness:
             raise UsageError(f"{file.member} is a witness: it has no mysqld", hint="name a member with data")
@@ -257,6 +283,10 @@ def _host_variables(directory: Path, layout: Layout, member: SandboxMember) -> d
         variables["raftctl_raft_port"] = member.raft_port
         variables["raftctl_api_port"] = member.api_port
         variables["raftctl_services"] = str(directory / member.name / "run" / "supervisor.sock")
+    if member.zone:
+        variables["raftctl_zone"] = member.zone
+    if not member.vote:
+        variables |= {"raftctl_role": "async", "raftctl_vote": False}
     if member.witness:
         variables["raftctl_role"] = "witness"
     elif not layout.image:

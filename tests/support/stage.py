@@ -10,11 +10,12 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.cli.commands.demo import read_option_file
 from raftctl.cli.commands.history import newest
@@ -281,6 +282,8 @@ def start_stage(
     namespaces: bool = True,
     nodes: int = 3,
     witnesses: int = 0,
+    non_voters: int = 0,
+    zones: Sequence[str] = (),
     settings: tuple[str, ...] = (),
     image: str = "",
     disks: bool = False,
@@ -290,8 +293,10 @@ def start_stage(
     """Start a new healthy cluster, and remove it at the end.
 
     Skips the test if it cannot have network namespaces. With `image`, the hosts are containers based on it. With
-    `disks`, each member has its own disk, as `cut_power` needs; raises HostError if that is impossible."""
+    `disks`, each member has its own disk, as `cut_power` needs; raises HostError if that is impossible.
+    `zones`: one for each member, in the order db1, ..., w1, ..., r1, ..."""
     shape = Shape(nodes, witnesses, namespaces, parse_settings(settings), image, mysql_options, vip=vip)
+    shape = replace(shape, non_voters=non_voters, zones=tuple(zones))
     with _started(shape, disks=disks) as (sandbox, own):
         yield _stage(sandbox, own)
 

@@ -63,6 +63,42 @@ WhichPart = Annotated[
 ]
 Ungated = Annotated[bool, typer.Option("--ungated", hidden=True)]  # mysqld does not wait for the pre-start check
 
+# The options of `up`
+Nodes = Annotated[int | None, typer.Option(metavar="N", help="Number of voting members with MySQL [default: 3].")]
+Witnesses = Annotated[int, typer.Option(metavar="N", help="Number of members that only vote: w1, w2, ...")]
+NonVoters = Annotated[int, typer.Option(metavar="N", help="Number of read replicas that do not vote: r1, r2, ...")]
+Zones = Annotated[
+    str | None,
+    typer.Option(metavar="A,B...", help="The zone of each member, in the order db1, ..., w1, ..., r1, ..."),
+]
+WhichEngine = Annotated[EngineChoice | None, typer.Option(help="Replication engine [default: semi-sync].")]
+WhichNetwork = Annotated[
+    Network, typer.Option(help="loopback: hosts share one address. netns: each has its own (needs root).")
+]
+WhichDriver = Annotated[
+    Driver, typer.Option(help="Run each host as local processes, or as a container with systemd and SSH.")
+]
+Settings = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--set", metavar="KEY=VALUE", help="Cluster setting, for example failover.cooldown=5s. Can be repeated."
+    ),
+]
+MySQLOptions = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="[NAME:]FILE",
+        help="Your own my.cnf, for all members or for one. The sandbox uses a copy, with its own paths, addresses "
+        "and ports. Can be repeated.",
+    ),
+]
+NoBootstrap = Annotated[
+    bool, typer.Option("--no-bootstrap", help="Start only the MySQL servers, to rehearse `doctor` and `bootstrap`.")
+]
+WithVIP = Annotated[
+    bool, typer.Option("--vip", help="Give the cluster a virtual IP that this machine reaches. Needs --network netns.")
+]
+
 
 def _open(directory: Path) -> AnySandbox:
     from raftctl.sandbox.cluster import open_sandbox
@@ -75,37 +111,17 @@ def _open(directory: Path) -> AnySandbox:
 def up(
     options: Options,
     directory: Directory,
-    nodes: Annotated[int | None, typer.Option(metavar="N", help="Number of members with MySQL [default: 3].")] = None,
-    witnesses: Annotated[int, typer.Option(metavar="N", help="Number of members that only vote: w1, w2, ...")] = 0,
-    engine: Annotated[EngineChoice | None, typer.Option(help="Replication engine [default: semi-sync].")] = None,
-    network: Annotated[
-        Network, typer.Option(help="loopback: hosts share one address. netns: each has its own (needs root).")
-    ] = Network.LOOPBACK,
-    driver: Annotated[
-        Driver, typer.Option(help="Run each host as local processes, or as a container with systemd and SSH.")
-    ] = Driver.LOCAL,
-    settings: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--set", metavar="KEY=VALUE", help="Cluster setting, for example failover.cooldown=5s. Can be repeated."
-        ),
-    ] = None,
-    mysql_options: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="[NAME:]FILE",
-            help="Your own my.cnf, for all members or for one. The sandbox uses a copy, with its own paths, addresses "
-            "and ports. Can be repeated.",
-        ),
-    ] = None,
-    no_bootstrap: Annotated[
-        bool,
-        typer.Option("--no-bootstrap", help="Start only the MySQL servers, to rehearse `doctor` and `bootstrap`."),
-    ] = False,
-    vip: Annotated[
-        bool,
-        typer.Option("--vip", help="Give the cluster a virtual IP that this machine reaches. Needs --network netns."),
-    ] = False,
+    nodes: Nodes = None,
+    witnesses: Witnesses = 0,
+    non_voters: NonVoters = 0,
+    zones: Zones = None,
+    engine: WhichEngine = None,
+    network: WhichNetwork = Network.LOOPBACK,
+    driver: WhichDriver = Driver.LOCAL,
+    settings: Settings = None,
+    mysql_options: MySQLOptions = None,
+    no_bootstrap: NoBootstrap = False,
+    vip: WithVIP = False,
     base_image: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Start a test cluster in DIR and wait until it is healthy.
@@ -116,15 +132,9 @@ def up(
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
     from raftctl.sandbox.dba_files import read_argument
-    from raftctl.sandbox.layout import BASE_IMAGE, Shape, of_backups, with_absolute_paths
+    from raftctl.sandbox.layout import Shape, of_backups, with_absolute_paths
     from raftctl.sandbox.up import bring_up
 
-    if driver is Driver.DOCKER and network is Network.NETNS:
-        raise UsageError(
-            "--network netns works only with --driver local", hint="omit it: containers have their own network"
-        )
-    if driver is Driver.LOCAL and base_image is not None:
-        raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
     values = with_absolute_paths(parse_settings(settings or ()))
     backup = {key: values.pop(key) for key in of_backups(values)}
     shape = Shape(
@@ -132,10 +142,12 @@ def up(
         witnesses=witnesses,
         namespaces=network is Network.NETNS,
         settings=values | ({} if engine is None else {"engine": engine.value}),
-        image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
+        image=_image(driver, network, base_image),
         mysql_options=tuple(read_argument(argument, _warn) for argument in mysql_options or ()),
         bootstrap=not no_bootstrap,
         vip=vip,
+        non_voters=non_voters,
+        zones=() if zones is None else tuple(zone.strip() for zone in zones.split(",")),
     )
     given = None if nodes is None and shape == Shape() else shape
     warnings: list[str] = []
@@ -145,6 +157,23 @@ def up(
         )
     for warning in warnings:
         _warn(warning)
+    _report(sandbox, _after_up(sandbox), options)
+
+
+def _image(driver: Driver, network: Network, base_image: str | None) -> str:
+    """Return the base image of the hosts, "" unless they are containers. Refuses the flags of the other driver."""
+    from raftctl.sandbox.layout import BASE_IMAGE
+
+    if driver is Driver.DOCKER and network is Network.NETNS:
+        raise UsageError(
+            "--network netns works only with --driver local", hint="omit it: containers have their own network"
+        )
+    if driver is Driver.LOCAL and base_image is not None:
+        raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
+    return (base_image or BASE_IMAGE) if driver is Driver.DOCKER else ""
+
+
+def _after_up(sandbox: AnySandbox) -> list[str]:
     inventory = shlex.quote(str(sandbox.inventory))
     text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {inventory} status"
     lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)
@@ -152,7 +181,7 @@ def up(
         lines.append(f"the VIP in its inventory is {address}")
     if sandbox.layout.mysql_options:
         lines.insert(0, f"your options, with the sandbox's changes marked: {sandbox.directory}/NAME/dba-*.cnf")
-    _report(sandbox, lines, options)
+    return lines
 
 
 def _warn(text: str) -> None:
@@ -185,6 +214,8 @@ def add(
     options: Options,
     directory: Directory,
     witness: Annotated[bool, typer.Option("--witness", help="Start a host that only votes, without MySQL.")] = False,
+    non_voter: Annotated[bool, typer.Option("--non-voter", help="Start a read replica that does not vote.")] = False,
+    zone: Annotated[str, typer.Option(metavar="NAME", help="The zone of the host.", show_default=False)] = "",
 ) -> None:
     """Start another host and write it into the inventory.
 
@@ -196,7 +227,7 @@ def add(
 
     sandbox = _open(directory)
     with exclusive(sandbox.directory), shown() as progress:
-        name = sandbox.add(witness=witness, progress=progress)
+        name = sandbox.add(witness=witness, vote=not non_voter, zone=zone, progress=progress)
     text = f"{name} is up; `raftctl -i {shlex.quote(str(sandbox.inventory))} member add {name}` adds it to the cluster"
     _report(sandbox, [text] if sandbox.has_cluster() else [f"{name} is up", *_before_bootstrap(sandbox)], options)
 
