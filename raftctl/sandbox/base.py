@@ -156,6 +156,17 @@ class AnySandbox(abc.ABC):
             host.services.mask(unit, timeout=CALL_SECONDS)
         host.services.kill(unit, timeout=KILL_SECONDS)
 
+    def power_off(self, names: Sequence[str]) -> None:
+        """Let these hosts lose their power together: none of them sees another one die."""
+        try:
+            self.freeze_hosts(names)
+        finally:
+            on_all(lambda name: self.kill(name, Target.HOST), names)
+
+    def freeze_hosts(self, names: Sequence[str]) -> None:
+        """Freeze those of these hosts that are on, at the same instant."""
+        on_all(lambda host: host.freeze(timeout=KILL_SECONDS), [host for host in map(self.host, names) if host.is_on()])
+
     def stop(self, name: str, target: Target) -> None:
         """Stop one service or a whole host cleanly, like `systemctl stop` or a shutdown.
 

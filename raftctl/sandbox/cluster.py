@@ -10,6 +10,7 @@ import os
 import shlex
 import shutil
 import sys
+import threading
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -29,7 +30,7 @@ from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_SECONDS, AnySandbox, MemberHost, Target
 from raftctl.sandbox.containers import ContainerSandbox
 from raftctl.sandbox.distribution import MySQLDistribution, complaints, find_or_fetch
-from raftctl.sandbox.host import SandboxHost
+from raftctl.sandbox.host import SandboxHost, stop_together
 from raftctl.sandbox.layout import Layout, SandboxMember, Shape
 from raftctl.sandbox.mysqld import greets, prepare
 from raftctl.sandbox.network import NamespaceNetwork, is_free, require_namespaces
@@ -42,6 +43,7 @@ _PORTS_SECONDS = 1.0
 _MYSQLD_START_SECONDS = 120.0
 _POLL_SECONDS = 0.02
 _STARTS_OF_A_MEMBER = 4  # a controller may restart its mysqld, for example after CLONE
+_BUILDING_NETWORK = threading.Lock()  # the hosts of a zone start together
 
 
 class Sandbox(AnySandbox):
@@ -139,13 +141,18 @@ class Sandbox(AnySandbox):
         if purge:
             shutil.rmtree(self.directory)
 
+    def freeze_hosts(self, names: Sequence[str]) -> None:
+        stop_together(map(self.host, names))
+        super().freeze_hosts(names)
+
     # --- helpers ----------------------------------------------------------------------------------
 
     def _turn_on(self, host: MemberHost) -> None:
         own = self.host(host.name)
         self._clear_the_way(own)
         if self._network:
-            self._network.ensure()
+            with _BUILDING_NETWORK:
+                self._network.ensure()
         own.power_on(timeout=_POWER_SECONDS)
 
     def _clear_the_way(self, host: SandboxHost) -> None:

@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import io
 import re
+import shlex
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -130,8 +131,11 @@ class ContainerSandbox(AnySandbox):
         self.host(host.name).power_on()
 
     def _drop(self, directions: Iterable[tuple[str, str]]) -> None:
+        commands: dict[str, list[str]] = {}
         for sender, receiver in sorted(directions):
-            self.host(sender).run(["ip", *drop_arguments(self.layout.member(receiver).address)])
+            command = shlex.join(["ip", *drop_arguments(self.layout.member(receiver).address)])
+            commands.setdefault(sender, []).append(command)
+        on_all(lambda sender: self.host(sender).run(["sh", "-c", " && ".join(commands[sender])]), [*commands])
 
     def heal(self) -> None:
         for host in map(self.host, self.layout.names):

@@ -14,7 +14,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -117,7 +117,7 @@ class SandboxHost:
         deadline = Deadline(timeout)
         dying: dict[int, HeldProcess] = {}
         for _ in deadline.tries(SANDBOX_POLL_SECONDS):
-            if not (held := self._held()):
+            if not (held := self.processes()):
                 break
             for process in held:  # stop all first: in a power cut, no process can react to the death of another
                 process.send(signal.SIGSTOP)
@@ -126,21 +126,21 @@ class SandboxHost:
                 dying[process.pid] = process
         else:
             raise HostError(f"processes of {self.name} survive SIGKILL: pid {', '.join(str(p.pid) for p in held)}")
-        # Wait for each one: a dying process loses its environment, so `_held` misses it while its files are still open.
+        # Wait for each one: a dying process loses its environment, so it is not found while its files are still open.
         for process in dying.values():
             process.kill(timeout=deadline.left)
 
     def freeze(self, *, timeout: float) -> None:
         """Send SIGSTOP to all processes of the host, the supervisor first, and wait until they have stopped."""
         for _ in Deadline(timeout).tries(SANDBOX_POLL_SECONDS):
-            if not (running := [process for process in self._held() if _state(process.pid)[0] not in _STOPPED]):
+            if not (running := [one for one in self.processes() if _state(one.pid)[0] not in _STOPPED]):
                 return
             for process in running:
                 process.send(signal.SIGSTOP)
         raise HostError(f"processes of {self.name} do not freeze: pid {', '.join(str(p.pid) for p in running)}")
 
     def thaw(self) -> None:
-        for process in self._held():
+        for process in self.processes():
             process.send(signal.SIGCONT)
 
     def pids(self) -> list[int]:
@@ -149,7 +149,7 @@ class SandboxHost:
         found = [(*_state(pid), pid) for pid in marked]
         return [pid for state, _, pid in sorted(found, key=lambda one: one[1:]) if state not in _ENDED]
 
-    def _held(self) -> list[HeldProcess]:
+    def processes(self) -> list[HeldProcess]:
         """Return handles of the host's processes.
 
         Each process is checked again after its handle is opened: another process may have reused its pid."""
@@ -166,6 +166,13 @@ class SandboxHost:
             return f"{_MARK}={self.directory}".encode() in Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
         except OSError:  # it has ended, or belongs to another user
             return False
+
+
+def stop_together(hosts: Iterable[SandboxHost]) -> None:
+    """Send SIGSTOP to all processes of these hosts. Finding them takes far longer than that, so it comes first."""
+    found = [process for host in hosts for process in host.processes()]
+    for process in found:
+        process.send(signal.SIGSTOP)
 
 
 def wait_stopped(pid: int, *, timeout: float) -> None:

@@ -19,6 +19,7 @@ import subprocess
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 
+from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 
 LOOPBACK = "127.0.0.1"
@@ -152,9 +153,8 @@ class NamespaceNetwork:
                 _ip("netns", "del", space)
 
     def drop(self, directions: Iterable[tuple[str, str]]) -> None:
-        """Drop all packets for each (sender, receiver) pair. Earlier pairs stay blocked."""
-        for sender, receiver in sorted(directions):
-            _ip("-n", self.namespace(sender), *drop_arguments(self.address(receiver)))
+        """Drop all packets for each (sender, receiver) pair, all at once. Earlier pairs stay blocked."""
+        on_all(lambda pair: _ip("-n", self.namespace(pair[0]), *drop_arguments(self.address(pair[1]))), [*directions])
 
     def heal(self) -> None:
         """Stop dropping packets. TCP connections continue with their next retransmission."""

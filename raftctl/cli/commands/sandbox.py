@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 import shlex
 import shutil
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -57,7 +59,10 @@ class Part(enum.StrEnum):
 
 
 Directory = Annotated[Path, typer.Argument(metavar="DIR", help="The directory of the test cluster.")]
-Member = Annotated[str, typer.Argument(metavar="NAME", help="The member, for example db1 or w1.")]
+Member = Annotated[str | None, typer.Argument(metavar="NAME", help="The member, for example db1 or w1.")]
+Zone = Annotated[
+    str | None, typer.Option("--zone", metavar="ZONE", help="Instead of NAME: all members of this zone at once.")
+]
 WhichPart = Annotated[
     Part, typer.Argument(metavar="PART", help="mysqld, controller, watchdog or host [default: host].")
 ]
@@ -215,7 +220,7 @@ def add(
     directory: Directory,
     witness: Annotated[bool, typer.Option("--witness", help="Start a host that only votes, without MySQL.")] = False,
     non_voter: Annotated[bool, typer.Option("--non-voter", help="Start a read replica that does not vote.")] = False,
-    zone: Annotated[str, typer.Option(metavar="NAME", help="The zone of the host.", show_default=False)] = "",
+    zone: Annotated[str, typer.Option("--zone", metavar="ZONE", help="The zone of the host.", show_default=False)] = "",
 ) -> None:
     """Start another host and write it into the inventory.
 
@@ -246,13 +251,45 @@ def down(
     Example: raftctl sandbox down /tmp/s
     """
     from raftctl.sandbox.cluster import exclusive
+    from raftctl.sandbox.zones import learn_zones
 
     sandbox = _open(directory)
     with exclusive(sandbox.directory):
         if purge:
             sandbox.down(purge=True)
         else:
+            learn_zones(sandbox)  # for `start --zone`
             sandbox.shut_down()
+
+
+class _Victims:
+    """The hosts that NAME or --zone selects, and the part of them. With --zone, PART stands in the place of NAME."""
+
+    def __init__(self, directory: Path, name: str | None, part: Part, zone: str | None) -> None:
+        from raftctl.sandbox.zones import hosts_in
+
+        if zone is not None and part is Part.HOST and name in list(Part):
+            name, part = None, Part(str(name))
+        if (name is None) == (zone is None):
+            raise UsageError("name either a member or a zone", hint="for example db1, or --zone a")
+        self.sandbox, self.target = _open(directory), part.target
+        self.names = [str(name)] if zone is None else hosts_in(self.sandbox, zone)[0]
+        self.is_whole_zone = zone is not None and part is Part.HOST
+        if part not in (Part.HOST, Part.CONTROLLER):
+            self._keep(lambda one: not self.sandbox.layout.member(one).witness)
+
+    def _keep(self, is_affected: Callable[[str], bool]) -> None:
+        """If none is affected, all stay: the fault then says what is wrong."""
+        self.names = [name for name in self.names if is_affected(name)] or self.names
+
+    def each(self, fault: Callable[[str, Target], None], *, also_if_down: bool = False) -> None:
+        from raftctl.client.waiting import on_all
+
+        self._keep(lambda name: also_if_down or self.sandbox.host(name).is_on())
+        if len(self.names) == 1:  # without a thread, Ctrl-C ends a long wait
+            fault(self.names[0], self.target)
+        else:
+            on_all(lambda name: fault(name, self.target), self.names)
 
 
 @app.command("kill")
@@ -260,8 +297,9 @@ def down(
 def kill(
     _: Options,
     directory: Directory,
-    name: Member,
+    name: Member = None,
     part: WhichPart = Part.HOST,
+    zone: Zone = None,
     no_restart: Annotated[bool, typer.Option("--no-restart", help="Keep the killed process down.")] = False,
 ) -> None:
     """Kill a host or one of its processes with SIGKILL.
@@ -271,55 +309,71 @@ def kill(
 
     Example: raftctl sandbox kill /tmp/s db1 mysqld
     """
-    _open(directory).kill(name, part.target, restart=not no_restart)
+    victims = _Victims(directory, name, part, zone)
+    if victims.is_whole_zone:
+        victims.sandbox.power_off(victims.names)
+    else:
+        victims.each(partial(victims.sandbox.kill, restart=not no_restart))
 
 
 @app.command("stop")
 @with_options
-def stop(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+def stop(_: Options, directory: Directory, name: Member = None, part: WhichPart = Part.HOST, zone: Zone = None) -> None:
     """Stop a host or one of its processes cleanly.
 
     If the host is the primary, another member takes over first. To start it again, use `sandbox start`.
 
     Example: raftctl sandbox stop /tmp/s db1"""
-    _open(directory).stop(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    victims.each(victims.sandbox.stop)
 
 
 @app.command("freeze")
 @with_options
-def freeze(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+def freeze(
+    _: Options, directory: Directory, name: Member = None, part: WhichPart = Part.HOST, zone: Zone = None
+) -> None:
     """Freeze a host or one of its processes (SIGSTOP).
 
     Its connections stay open, but it does not answer.
 
     Example: raftctl sandbox freeze /tmp/s db2 mysqld
     """
-    _open(directory).freeze(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    if victims.is_whole_zone:
+        victims.sandbox.freeze_hosts(victims.names)
+    victims.each(victims.sandbox.freeze)
 
 
 @app.command("thaw")
 @with_options
-def thaw(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+def thaw(_: Options, directory: Directory, name: Member = None, part: WhichPart = Part.HOST, zone: Zone = None) -> None:
     """Let a frozen host or process continue (SIGCONT).
 
     Example: raftctl sandbox thaw /tmp/s db2 mysqld
     """
-    _open(directory).thaw(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    victims.each(victims.sandbox.thaw)
 
 
 @app.command("start")
 @with_options
 def start(
-    _: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST, ungated: Ungated = False
+    _: Options,
+    directory: Directory,
+    name: Member = None,
+    part: WhichPart = Part.HOST,
+    zone: Zone = None,
+    ungated: Ungated = False,
 ) -> None:
     """Start a host or process again after `kill` or `stop`.
 
     Example: raftctl sandbox start /tmp/s db1
     """
-    sandbox = _open(directory)
-    if ungated:
-        open_gate(sandbox.inventory, name)
-    sandbox.start(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    for one in victims.names if ungated else ():
+        open_gate(victims.sandbox.inventory, one)
+    victims.each(victims.sandbox.start, also_if_down=victims.is_whole_zone)
 
 
 @app.command("partition")
@@ -328,8 +382,13 @@ def partition(
     _: Options,
     directory: Directory,
     sides: Annotated[
-        list[str], typer.Argument(metavar="A,B...", help="The members on one side of the partition, with commas.")
-    ],
+        list[str] | None,
+        typer.Argument(metavar="A,B...", help="The members on one side of the partition, with commas."),
+    ] = None,
+    zones: Annotated[
+        list[str] | None,
+        typer.Option("--zone", metavar="ZONE", help="The zone on one side, or several with commas. Can be repeated."),
+    ] = None,
     one_way: Annotated[
         bool, typer.Option("--one-way", help="Drop only packets from the first side to the second.")
     ] = False,
@@ -339,8 +398,17 @@ def partition(
     Each argument lists the members of one side. All remaining members are one more side.
     Earlier partitions stay. The sandbox must use --network netns or --driver docker.
 
+    `--zone a` cuts that zone off; its members still reach each other. With --one-way, only what it sends is lost.
+    With `--zone b,c --zone a --one-way`, only what it should receive is lost.
+
     Example: raftctl sandbox partition /tmp/s db1 db2,db3"""
-    _open(directory).partition([side.split(",") for side in sides], one_way=one_way)
+    from raftctl.sandbox.zones import hosts_in
+
+    if bool(sides) == bool(zones):
+        raise UsageError("name either members or zones", hint="for example db1,db2, or --zone a")
+    sandbox = _open(directory)
+    members = hosts_in(sandbox, *zones) if zones else [side.split(",") for side in sides or ()]
+    sandbox.partition(members, one_way=one_way)
 
 
 @app.command("heal")

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftctl.client.waiting import on_all
-from raftctl.sandbox.base import KILL_SECONDS
 from raftctl.sandbox.cluster import Target
 from tests.support.faults.torn_relay_log import RelayLog, Tear
 from tests.support.stage import Stage
@@ -30,8 +29,7 @@ def cut_power(stage: Stage, members: Sequence[str], tears: Mapping[str, Tear] | 
     All processes are frozen before the first one dies: a replica that saw its primary die would sync its relay log.
     And all are dead before a disk is cut: an fsync that runs during the cut succeeds, although its data are lost."""
     running = [name for name in members if stage.sandbox.host(name).is_on()]
-    on_all(lambda name: stage.sandbox.host(name).freeze(timeout=KILL_SECONDS), running)
-    on_all(lambda name: stage.sandbox.kill(name, Target.HOST), running)
+    stage.sandbox.power_off(running)
     losses: dict[str, Loss] = {}
 
     def lose(name: str) -> None:
