@@ -125,10 +125,11 @@ POWER_CUTS ?= no
 VIP ?= no
 BACKUPS ?= no
 ACKNOWLEDGE_FROM ?=
-chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data; VIP=yes: with a VIP; BACKUPS=yes: with restores
+ZONES ?=
+chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data; VIP=yes: with a VIP; BACKUPS=yes: with restores; ZONES=a,b,c: zones are lost
 	$(BIN)/python -m tests.chaos --minutes $(MINUTES) --nodes $(NODES) --witnesses $(WITNESSES) --set engine=$(ENGINE) \
 	  --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
-	  $(if $(filter-out no 0,$(BACKUPS)),--backups) \
+	  $(if $(filter-out no 0,$(BACKUPS)),--backups) $(if $(ZONES),--zones $(ZONES)) \
 	  $(if $(filter-out no 0,$(VIP)),--vip) $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
 
 chaos-admin: $(READY) ## for MINUTES, from SEED: an administrator's action, then a failure of the primary; as root. ARGS=--help

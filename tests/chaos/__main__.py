@@ -31,6 +31,13 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="what the nemesis and the clients do depends on it [random]")
     parser.add_argument("--nodes", type=int, default=3, help="members with a MySQL server")
     parser.add_argument("--witnesses", type=int, default=0)
+    parser.add_argument(
+        "--zones",
+        type=lambda text: tuple(text.split(",")),
+        default=(),
+        metavar="A,B...",
+        help="of each member, witnesses last. Implies --power-cuts; with semi-sync, durability defaults to zone",
+    )
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a cluster setting")
     parser.add_argument(
         "--dba", type=habits, default="all", metavar="HABIT,...", help=f"none, or some of: {', '.join(Habit)} [all]"
@@ -42,6 +49,10 @@ def main() -> int:
     disks.add_argument("--power-cuts", action="store_true", help="hosts lose what they have not synced; adds blackouts")
     parser.add_argument("--directory", type=Path, help="an empty or new one for the journals; kept [a temporary one]")
     options = parser.parse_args()
+    if options.zones and len(options.zones) != options.nodes + options.witnesses:
+        parser.error("--zones needs one zone for each member, as in --nodes 4 --witnesses 1 --zones a,a,b,b,c")
+    if options.zones and not any(setting.startswith(("durability=", "engine=group")) for setting in options.set):
+        options.set.append("durability=zone")
     plan = Plan(
         seed=random.randrange(10**6) if options.seed is None else options.seed,
         minutes=options.minutes,
@@ -49,7 +60,8 @@ def main() -> int:
         witnesses=options.witnesses,
         settings=tuple(options.set),
         disks=not options.no_disks,
-        power_cuts=options.power_cuts,
+        power_cuts=options.power_cuts or (bool(options.zones) and not options.no_disks),
+        zones=options.zones,
         habits=options.dba,
         vip=options.vip,
         backups=options.backups,

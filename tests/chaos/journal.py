@@ -14,6 +14,7 @@ import msgspec
 
 NOTICED_SECONDS: Final = 2.5  # until the controllers have seen a change on a server
 DETECTED_SECONDS: Final = 8.0  # until they, or a MySQL group, have seen a silent failure
+HEALED: Final = "healed"
 
 
 class Outcome(enum.StrEnum):
@@ -68,12 +69,12 @@ class Happened(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Journal:
     """An append-only file. Several threads may use it.
 
-    `settled_at`: when `status` must know of everything that was noted."""
+    `settled_at`: when `status` must know of everything that was noted. `harm_known_at`: of all but the healing."""
 
     def __init__(self, path: Path) -> None:
         self._file = path.open("ab", buffering=0)
         self.directory = path.parent
-        self.settled_at = 0.0
+        self.settled_at = self.harm_known_at = 0.0
         self._lock = threading.Lock()
         self._encoder = msgspec.json.Encoder()
 
@@ -88,6 +89,8 @@ class Journal:
         self.write(deed)
         if unsettles:
             self.settled_at = max(self.settled_at, deed.at + unsettles)
+        if unsettles and what != HEALED:
+            self.harm_known_at = max(self.harm_known_at, deed.at + unsettles)
         return deed
 
 

@@ -12,8 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.request_bodies import SettingsRequest
 from raftctl.cluster.state import ClusterState
+from raftctl.cluster.zones import by_zone
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.mysql.connection.client import connect
 from raftctl.operations.newcomer import retire
@@ -21,10 +25,10 @@ from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
 from tests.chaos import backups
 from tests.chaos.checker import Lapse
-from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Happened, Journal
+from tests.chaos.journal import DETECTED_SECONDS, HEALED, NOTICED_SECONDS, Happened, Journal
 from tests.chaos.outcome import describe
 from tests.chaos.power import Power
-from tests.chaos.schedule import Fault, Kind, Whom
+from tests.chaos.schedule import ZONE_LOSSES, Fault, Kind, Whom
 from tests.chaos.settings import Settings
 from tests.support.faults.disk import Disk
 from tests.support.faults.power_cuts import power_on
@@ -69,6 +73,7 @@ class Nemesis:
         self.backups = backups.Faults(stage, journal.directory)
         self._bad_disks: set[str] = set()
         self._disk_faults = contextlib.ExitStack()
+        self.zones = by_zone(stage.cluster.inventory.members().values())
 
     # --- one round -------------------------------------------------------------------------------------
 
@@ -78,11 +83,11 @@ class Nemesis:
             sleep(fault.after, until)
             self.cause(fault, self._stage.cluster.status(STATUS_SECONDS))
 
-    def cause(self, fault: Fault, status: ClusterStatus) -> Happened | None:
+    def cause(self, fault: Fault, status: ClusterStatus, *, unsettles: float = DETECTED_SECONDS) -> Happened | None:
         """Returns the journal's entry, or None if the fault could not be caused."""
-        victim = self._victim(fault, status)
+        victim = self.zone_for(fault, status) if fault.kind in ZONE_LOSSES else self._victim(fault, status)
         name = f"{fault.kind} {fault.target}" if fault.kind in _WITH_TARGET else fault.kind.value
-        deed = self._journal.note(name, victim, f"status before: {describe(status)}", unsettles=DETECTED_SECONDS)
+        deed = self._journal.note(name, victim, f"status before: {describe(status)}", unsettles=unsettles)
         try:
             detail = DEEDS[fault.kind](self, fault, victim)
         except RaftctlError as error:
@@ -223,6 +228,44 @@ class Nemesis:
         self._bad_disks.add(victim)
         return self._stage.disks[victim]
 
+    # --- zones -----------------------------------------------------------------------------------------
+
+    def zone_for(self, fault: Fault, status: ClusterStatus) -> str:
+        """Return the zone that the fault would hit now."""
+        others = [z for z, names in self.zones.items() if status.primary not in names and set(names) & set(self._data)]
+        if fault.whom is Whom.OTHER and others:
+            return others[int(fault.draw * len(others))]
+        return self._sandbox.layout.member(self._victim(fault, status)).zone
+
+    def _lose_zone(self, fault: Fault, zone: str) -> str:
+        inside = list(self.zones[zone])
+        outside = [name for name in self._names if name not in inside]
+        match fault.kind:
+            case Kind.ZONE_POWER if self._power_cuts:
+                return self._cut_power(inside, fault)
+            case Kind.ZONE_POWER:
+                self._mend_disks()
+                self._sandbox.power_off(inside)
+            case Kind.ZONE_FREEZE:
+                self._mend_disks()
+                self._sandbox.freeze_hosts(inside)
+            case _:
+                sides = [outside, inside] if fault.kind is Kind.ZONE_DEAF else [inside, outside]
+                self._sandbox.partition(sides, one_way=fault.kind is not Kind.ZONE_ISOLATE)
+        return ",".join(inside)
+
+    def _set_durability(self, fault: Fault, _: str) -> str:
+        """Do what `raftctl config set` does, without waiting until it is in force: the next fault hits the change."""
+        state, first = self.state(), self._stage.cluster.inventory.settings
+        durability, policy = first.durability, first.durability_policy
+        if fault.kind is Kind.DURABILITY_OFF:
+            durability, policy = "majority", "strict" if fault.draw < 0.3 else policy
+        wanted = replace(state.settings, durability=durability, durability_policy=policy)
+        if wanted == state.settings:
+            raise RefusedError("it is set already", reason="nothing-to-do")
+        self._post("/v1/settings", SettingsRequest(by=BY, replaces=state.settings_number, settings=wanted))
+        return f"{durability}, {policy}"
+
     # --- membership ------------------------------------------------------------------------------------
 
     def _remove(self, fault: Fault, victim: str) -> str:
@@ -314,7 +357,7 @@ class Nemesis:
         self._mend_disks()
         self._sandbox.heal()
         _at_once([partial(self._restart_controller, name) for name in self._names])
-        self._journal.note("healed", unsettles=NOTICED_SECONDS)
+        self._journal.note(HEALED, unsettles=NOTICED_SECONDS)
 
     def _mend_disks(self) -> None:
         """This comes first: whoever waits for a disk cannot even be killed."""
@@ -363,6 +406,9 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.KILL_JOB: lambda nemesis, fault, _: nemesis.backups.kill_job(fault.draw),
     Kind.REPOSITORY_AWAY: lambda nemesis, *_: nemesis.backups.take_away(),
     Kind.REPOSITORY_HANGS: lambda nemesis, *_: nemesis.backups.hang(),
+    Kind.DURABILITY_OFF: Nemesis._set_durability,
+    Kind.DURABILITY_ON: Nemesis._set_durability,
+    **dict.fromkeys(ZONE_LOSSES, Nemesis._lose_zone),
 }
 
 

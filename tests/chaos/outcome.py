@@ -53,11 +53,16 @@ def ill(stage: Stage, *, with_backups: bool = False) -> str:
 def describe(status: ClusterStatus) -> str:
     """Return the claims and issues of a status in one line."""
     issues = "".join(f"; {i.code} {i.member or 'cluster'}: {i.text}" for i in status.issues)
+    zones = f", zones that can be lost: {','.join(losable_zones(status)) or 'none'}" if status.zones else ""
     return (
         f"primary {status.primary}, leader {status.leader}, sync set {','.join(status.durability.sync_set or ())},"
         f" health {status.health}, failures_tolerated {status.failures_tolerated},"
-        f" at_risk {status.at_risk.transactions}{issues}"
+        f" at_risk {status.at_risk.transactions}{zones}{issues}"
     )
+
+
+def losable_zones(status: ClusterStatus) -> list[str]:
+    return [zone.name for zone in status.zones if zone.can_be_lost]
 
 
 def unequal(stage: Stage) -> str:

@@ -58,6 +58,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     habits: tuple[Habit, ...] = tuple(Habit)
     vip: bool = False  # some clients know only a VIP, and controllers stay dead for long
     backups: bool = False  # they have faults too, and the run ends with restores
+    zones: tuple[str, ...] = ()  # of each member; whole zones are lost too
 
     @property
     def is_group(self) -> bool:
@@ -71,6 +72,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     def command(self) -> str:
         words = [f"--seed {self.seed} --minutes {self.minutes:g} --nodes {self.nodes}"]
         words += [f"--witnesses {self.witnesses}"] if self.witnesses else []
+        words += [f"--zones {','.join(self.zones)}"] if self.zones else []
         words += [f"--set {setting}" for setting in self.settings]
         words += [] if self.disks else ["--no-disks"]
         words += ["--power-cuts"] if self.power_cuts else []
@@ -100,7 +102,12 @@ class Run:
         with contextlib.ExitStack() as stack:
             made = stack.enter_context(
                 start_stage(
-                    nodes=plan.nodes, witnesses=plan.witnesses, settings=settings, disks=plan.disks, vip=plan.vip
+                    nodes=plan.nodes,
+                    witnesses=plan.witnesses,
+                    zones=plan.zones,
+                    settings=settings,
+                    disks=plan.disks,
+                    vip=plan.vip,
                 )
             )
             stack.callback(_keep_logs, made, self._directory)
@@ -174,6 +181,8 @@ class _Course:
             power_cuts=self._plan.power_cuts,
             vip=self._plan.vip,
             backups=self._plan.backups,
+            zones=bool(self._plan.zones),
+            zone_durability="durability=zone" in self._plan.settings,
         )
         try:
             for plan in rounds:
@@ -218,6 +227,9 @@ class _Course:
         if plan.outlasts_leases:
             self._await_health()
             self._trials.outlast(*plan.faults)
+            return
+        if plan.of_zone:
+            self._trials.lose_zone(plan.faults, until=until)
             return
         if plan.is_trial:
             self._trials.await_claim(until)
@@ -324,6 +336,7 @@ class _Course:
         effects = self._effects()
         if not violations:
             proved = effects | {"claims": judged.tolerated} | self._power_effects() | self._backup_effects()
+            proved |= {"zone claims": judged.zones} if self._plan.zones else {}
             required = proved if self._plan.minutes >= THOROUGH_MINUTES else ()
             violations += checker.check_effort(self._dba.tried, proved, required=required)
         excerpt = timeline.write(

@@ -40,6 +40,13 @@ class Kind(enum.StrEnum):
     KILL_JOB = "kill-job"  # the archiver, a base backup, or a program of theirs
     REPOSITORY_AWAY = "repository-away"
     REPOSITORY_HANGS = "repository-hangs"
+    ZONE_POWER = "zone-power"  # all hosts of a zone lose power
+    ZONE_FREEZE = "zone-freeze"
+    ZONE_ISOLATE = "zone-isolate"  # its members still reach each other
+    ZONE_ONE_WAY = "zone-one-way"
+    ZONE_DEAF = "zone-deaf"
+    DURABILITY_OFF = "durability-off"  # from `zone` to `majority`
+    DURABILITY_ON = "durability-on"
 
 
 class Habit(enum.StrEnum):
@@ -67,7 +74,7 @@ NEED_CALM: Final = (*OUTSIDERS, Habit.DELAY, Habit.FILTER)  # no fault until a c
 class Whom(enum.StrEnum):
     PRIMARY = "primary"
     LEADER = "leader"
-    OTHER = "other"  # neither
+    OTHER = "other"  # neither; of zones, one with data and without the primary
     ANYBODY = "anybody"
 
 
@@ -96,7 +103,8 @@ class Round(msgspec.Struct, frozen=True):
 
     Then clients must be able to write. With `until_healthy` the whole cluster must be healthy, and `calm` seconds
     pass. In a round of trials, each fault takes one member away, and tests what `status` claimed before it.
-    A round that `outlasts_leases` begins in a healthy cluster, and holds its one fault for more than two leases."""
+    A round that `outlasts_leases` begins in a healthy cluster, and holds its one fault for more than two leases.
+    A trial `of_zone` ends with the loss of a zone, as soon as `status` claims that it can be lost."""
 
     faults: tuple[Fault, ...]
     hold: float
@@ -105,6 +113,7 @@ class Round(msgspec.Struct, frozen=True):
     acts: tuple[Act, ...] = ()
     is_trial: bool = False
     outlasts_leases: bool = False
+    of_zone: bool = False
 
 
 _WEIGHTS: Final = {
@@ -146,6 +155,14 @@ _DEATHS: Final = (
     (Kind.KILL, Whom.PRIMARY, Target.WATCHDOG),
 )
 _OF_BACKUPS: Final = {Kind.KILL_JOB: 3, Kind.REPOSITORY_AWAY: 2, Kind.REPOSITORY_HANGS: 2}
+ZONE_LOSSES: Final = {
+    Kind.ZONE_POWER: 6,
+    Kind.ZONE_FREEZE: 1,
+    Kind.ZONE_ISOLATE: 3,
+    Kind.ZONE_ONE_WAY: 2,
+    Kind.ZONE_DEAF: 2,
+}
+_WHOSE_ZONE: Final = {Whom.PRIMARY: 6, Whom.OTHER: 3, Whom.LEADER: 1, Whom.ANYBODY: 1}
 _ACTS: Final = {0: 3, 1: 5, 2: 2}
 TRIAL_SHARE: Final = 0.3
 HOLD_SECONDS: Final = 8.0
@@ -153,6 +170,7 @@ CALM_SECONDS: Final = 5.0
 POWER_SHARE: Final = 0.4
 DEATH_SHARE: Final = 0.3
 BACKUP_SHARE: Final = 0.5
+DURABILITY_OFF_SHARE: Final = 0.3
 BACKLOG_SECONDS: Final = 12.0
 BOOT_SECONDS: Final = 15.0  # until a host that has returned may take part in a failover
 
@@ -165,16 +183,22 @@ def schedule(
     power_cuts: bool = False,
     vip: bool = False,
     backups: bool = False,
+    zones: bool = False,
+    zone_durability: bool = False,
 ) -> Iterator[Round]:
     """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
     `targets`: more targets than mysqld, controller and host, for example a watchdog.
     `power_cuts` and `vip` add rounds. With `vip`, one without controllers comes before the first trial.
-    `backups` puts a fault of the backups at the start of some rounds."""
+    `backups` puts a fault of the backups at the start of some rounds.
+    `zones` adds rounds in which zones are lost. With `zone_durability`, these also turn that setting off and on."""
     choose, acts = random.Random(f"{seed} trials"), _acts(seed, habits)
     power, jobs = random.Random(f"{seed} power"), random.Random(f"{seed} backups")
     deaths, when = _death_rounds(seed), random.Random(f"{seed} when")
+    of_zones = _zone_rounds(seed, targets, toggles=zone_durability)
     for number, plan in enumerate(_rounds(seed, targets)):
+        if zones:
+            yield from next(of_zones)
         if vip and (when.random() < DEATH_SHARE or not number):
             yield next(deaths)
         trial = _trial(choose)
@@ -225,6 +249,31 @@ def _power_round(choose: random.Random) -> Round:
         pause = choose.choice((0.0, choose.uniform(0, BOOT_SECONDS)))
         faults = (fault(Kind.POWER_CYCLE, Whom.OTHER), fault(Kind.KILL, Whom.PRIMARY, pause))
     return Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy, calm=0.0)
+
+
+def _zone_rounds(seed: int, targets: tuple[Target, ...], *, toggles: bool) -> Iterator[list[Round]]:
+    """Yield a few rounds at a time: a zone is lost among other faults, and trials follow without a rest.
+
+    So most trials find a cluster that is just recovering, or has just changed its primary or its durability."""
+    choose = random.Random(f"{seed} zones")
+
+    def fault(kind: Kind) -> Fault:
+        after = choose.choice((0.0, choose.uniform(0, 0.5), choose.uniform(0, 3)))
+        return Fault(kind, _pick(choose, _WHOSE_ZONE), Target.HOST, after, choose.random())
+
+    def trial(*before: Kind) -> Round:
+        faults = tuple(map(fault, (*before, _pick(choose, ZONE_LOSSES))))
+        return Round(faults, hold=0.0, until_healthy=False, calm=0.0, is_trial=True, of_zone=True)
+
+    on = [Kind.DURABILITY_ON] if toggles else []  # in every batch: a cluster amid faults may have refused it
+    for plain in _rounds(choose.getrandbits(64), targets):
+        other = choose.choice((plain.faults[0], fault(Kind.SWITCHOVER), fault(_pick(choose, ZONE_LOSSES))))
+        faults = choose.sample((other, fault(_pick(choose, ZONE_LOSSES))), 2)
+        last = [trial(*on, *choose.choice(([], [], [Kind.SWITCHOVER])))]
+        if toggles and choose.random() < DURABILITY_OFF_SHARE:
+            faults.insert(0, fault(Kind.DURABILITY_OFF))
+            last.insert(0, trial())
+        yield [trial(), Round(tuple(faults), choose.uniform(0, HOLD_SECONDS), until_healthy=False, calm=0.0), *last]
 
 
 def _death_rounds(seed: int) -> Iterator[Round]:

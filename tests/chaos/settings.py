@@ -17,7 +17,7 @@ from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 from tests.chaos.checker import Lapse
-from tests.chaos.journal import Journal
+from tests.chaos.journal import NOTICED_SECONDS, Journal
 from tests.chaos.outcome import root_of
 from tests.support.dba import dba_login, make_dba
 from tests.support.programs.outside_replica import USER as OUTSIDER
@@ -108,6 +108,8 @@ class Settings:
                             seconds = f"{good_since - lapse.since:.2f} s"
                             self._journal.note("put back", lapse.member, f"after {seconds}: {lapse.what}")
                             return msgspec.structs.replace(lapse, until=good_since)
+                        if not good and acks > 1 and now - lapse.since > NOTICED_SECONDS:  # the log may ask for fewer
+                            acks = min(acks, self._stage.status().durability.required_acks or acks)
                         time.sleep(POLL_SECONDS)
             except MySQLError:
                 good_since = None

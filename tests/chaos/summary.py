@@ -63,6 +63,10 @@ def summary(result: Result, directory: Path) -> str:
             f" the cluster waits for its primary {judged.waited};"
             f" members read on the way {result.sightings}"
         ),
+        (
+            f"zone claims tried: can_be_lost {judged.zones} ({judged.fresh_zones} as soon as it turned true);"
+            f" zones lost without that claim {judged.unclaimed_zones}"
+        ),
         "decisions: " + ", ".join(f"{kind} {n}" for kind, n in result.decisions.items()),
         f"lost {c.lost}, duplicates {c.duplicates}, violations {len(result.violations)}",
     ]

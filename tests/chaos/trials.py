@@ -1,4 +1,4 @@
-"""Ask `status`, take one member away, and watch what happens. tests/chaos/claims.py judges it."""
+"""Ask `status`, take one member or one zone away, and watch what happens. tests/chaos/claims.py judges it."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.codec import from_json
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus, IssueCode
@@ -17,14 +18,15 @@ from tests.chaos import outcome
 from tests.chaos.address import STOP_SECONDS, Spell, must_go_on
 from tests.chaos.claims import Claim, Trial, shows_survival
 from tests.chaos.clients import Client
-from tests.chaos.journal import Journal
-from tests.chaos.nemesis import Nemesis
+from tests.chaos.journal import DETECTED_SECONDS, Journal
+from tests.chaos.nemesis import Nemesis, sleep
 from tests.chaos.schedule import BOOT_SECONDS, Fault, Kind
 from tests.support.stage import Stage
 
 RESUME_SECONDS: Final = 90.0  # more than failover.cooldown
 UNPROMISED_SECONDS: Final = 3.0  # where status promised nothing
 READY_SECONDS: Final = 15.0
+ZONE_READY_SECONDS: Final = 30.0  # for hosts to boot and catch up
 STATUS_SECONDS: Final = 6.0
 WAITS_SECONDS: Final = 6.0  # a cluster that says that it waits gets this long to promote somebody all the same
 
@@ -85,6 +87,51 @@ class Trials:
         )
         self.held.append(self._watch(trial, until))
 
+    def lose_zone(self, faults: Sequence[Fault], *, until: float) -> None:
+        """Like `hold`, for the last fault. The others are orders to the cluster, which status must know at once."""
+        *orders, loss = faults
+        for order in orders:
+            if order.kind is Kind.SWITCHOVER:  # it would be refused
+                self.await_claim(until)
+            self._nemesis.cause(order, self._stage.status(), unsettles=0.0)
+        sleep(self._journal.harm_known_at - time.monotonic(), until)
+        claim, status = self._await_zone_claim(loss, min(until, time.monotonic() + ZONE_READY_SECONDS))
+        if time.monotonic() > until or (struck := self._nemesis.cause(loss, status)) is None:
+            return
+        counts_from = max(time.monotonic() + self._lease_seconds + 1, struck.at + DETECTED_SECONDS)
+        trial = Trial(
+            claim=claim,
+            fault=struck.what,
+            victim=struck.whom,
+            zone_members=self._nemesis.zones[struck.whom],
+            failed_at=struck.at,
+            counts_from=counts_from,
+            until=counts_from + (RESUME_SECONDS if claim.promises_writes else UNPROMISED_SECONDS),
+        )
+        self.held.append(self._watch(trial, math.inf))  # the end of the run must not hide a false claim
+
+    def _await_zone_claim(self, loss: Fault, until: float) -> tuple[Claim, ClusterStatus]:
+        """Return as soon as `status -o json` says that the fault's zone can be lost, at the latest at `until`."""
+        denied: set[str] = set()
+        while True:
+            asked_at, printed = time.monotonic(), self._stage.raftctl("status", "-o", "json")
+            assert printed.stdout, printed
+            status = from_json(printed.stdout.encode(), ClusterStatus)
+            zone, claimed = self._nemesis.zone_for(loss, status), outcome.losable_zones(status)
+            if zone in claimed or time.monotonic() > until:
+                break
+            denied = self._nemesis.zones.keys() - claimed
+            time.sleep(0.1)
+        claim = Claim(
+            at=asked_at,
+            health=status.health.value,
+            failures_tolerated=status.failures_tolerated,
+            at_risk=status.at_risk.transactions,
+            can_be_lost=zone in claimed,
+            is_fresh=zone in denied,
+        )
+        return claim, status
+
     def outlast(self, fault: Fault) -> None:
         """Leave programs of raftctl dead until a stop of writes after two leases would show."""
         status = self._stage.cluster.status(STATUS_SECONDS)
@@ -107,9 +154,10 @@ class Trials:
                 waits_since = min(waits_since, now) if _waits_for_its_primary(self._stage.status()) else math.inf
                 waited = now - waits_since >= WAITS_SECONDS
         sighting = None
-        if writer and trial.claim.at_risk == 0:
+        if writer and trial.claim.promises_data:
+            since = trial.counts_from if trial.zone_members else trial.claim.at
             with contextlib.suppress(RaftctlError):
-                sighting = outcome.sighting(self._stage, writer, since=trial.claim.at)
+                sighting = outcome.sighting(self._stage, writer, since=since)
         timed_out = not writer and time.monotonic() >= trial.until
         self._journal.note("writes go on" if writer else "no writes", writer, f"without {trial.victim}")
         if timed_out and trial.claim.promises_writes:
