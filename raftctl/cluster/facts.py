@@ -267,6 +267,17 @@ class MemberReport(msgspec.Struct, frozen=True):
         return self.mysql.needs_rebuild if self.mysql else ""
 
 
+class ZoneTolerance(msgspec.Struct, frozen=True):
+    """`can_be_lost`: without this zone, writes go on by themselves, and no acknowledged one is lost.
+
+    `cause`: why raftctl cannot promise that. None if it can."""
+
+    name: str
+    members: tuple[str, ...]
+    can_be_lost: bool
+    cause: str | None = None
+
+
 class FaultTolerance(msgspec.Struct, frozen=True):
     """What the planner expects of the next faults (`planner/fault_tolerance.py`).
 
@@ -276,6 +287,7 @@ class FaultTolerance(msgspec.Struct, frozen=True):
     failures_tolerated: int = 0
     single_points: dict[str, str] = {}
     transactions_at_risk: int | None = None
+    zones: tuple[ZoneTolerance, ...] = ()  # releases before 1.2.0 tell none
 
 
 class MemberFacts(msgspec.Struct, frozen=True):

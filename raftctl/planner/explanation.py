@@ -41,6 +41,16 @@ class Explanation(msgspec.Struct, frozen=True):
     cause: str = ""
 
 
+class ZoneExplanation(Explanation, frozen=True):
+    """What would happen if all `members` of a zone were lost at once. `cause`: why it cannot be lost.
+
+    A leader before release 1.2.0 answers about the primary instead, so `zone` is ""."""
+
+    zone: str = ""
+    members: tuple[str, ...] = ()
+    can_be_lost: bool = False
+
+
 def candidate(name: str, refusal: Refusal | None) -> Candidate:
     """Return the member as a candidate. With a `refusal`, it is not eligible."""
     return Candidate(name, refusal is None, refusal.reason.value if refusal else "", refusal.text if refusal else "")

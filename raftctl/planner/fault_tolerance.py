@@ -1,4 +1,4 @@
-"""What `status` claims about the next faults: the answers of `explain`, for each member and each set of members."""
+"""What `status` claims about the next faults: the answers of `explain`, for members, sets of them, and zones."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MemberReport, MySQLState
+from raftctl.cluster.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MemberReport, MySQLState, ZoneTolerance
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import by_zone, is_zoned
 from raftctl.planner.engines import rules_for
-from raftctl.planner.explanation import acknowledges, is_applying, why_not_ready
+from raftctl.planner.explanation import ZoneExplanation, acknowledges, is_applying, why_not_ready
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView, Seen, receives
 
@@ -23,25 +24,44 @@ SETS_MAX: Final = 64  # each set takes some milliseconds, in the event loop of t
 
 
 def predict_tolerance(state: ClusterState, view: ClusterView) -> FaultTolerance:
-    """Return how many members may fail, whose loss would stop writes, and which transactions are at risk."""
-    report = view.up(state, state.primary)
-    primary = report.observation if report else None
+    """Return how many members and which zones may fail, whose loss would stop writes, and what is at risk."""
+    return replace(_of_members(state, _essential_view(state, view)), zones=predict_zones(state, view))
+
+
+def _of_members(state: ClusterState, view: ClusterView) -> FaultTolerance:
+    primary = view.observation(state, state.primary)
     if primary is None:
         return FaultTolerance()
     at_risk = _at_risk(state, view, primary)
-    if not primary.writable or (report and report.stall and report.stall.seconds >= STALLED_SECONDS):
+    if not _takes_writes(state, view):
         return FaultTolerance(transactions_at_risk=at_risk)
     rules = rules_for(state.engine)
     # Without automatic failover, no fault of the primary is tolerated. That is the operator's choice, and no defect.
     # But `raftctl failover` must be able to succeed.
     automatic = replace(state, paused=None, settings=replace(state.settings, failover_automatic=True))
-    losses = {name: rules.explain_losses(automatic, view, (name,)) for name in sorted(state.members)}
+    losses = {name: rules.explain_losses(automatic, view, (name,)) for name in _essential(state, view)}
     fatal = {name: loss.cause for name, loss in losses.items() if not loss.serving}
     return FaultTolerance(
         failures_tolerated=0 if fatal else _tolerated(state, view, at_least=int(state.is_failover_automatic)),
         single_points={name: cause for name, cause in fatal.items() if _should_survive(state, view, name)},
         transactions_at_risk=at_risk,
     )
+
+
+def _takes_writes(state: ClusterState, view: ClusterView) -> bool:
+    report = view.up(state, state.primary)
+    if report is None or report.observation is None:
+        return False
+    return report.observation.writable and not (report.stall and report.stall.seconds >= STALLED_SECONDS)
+
+
+def _essential(state: ClusterState, view: ClusterView) -> list[str]:
+    """Return the members that have a part in elections or commits. The loss of any others changes nothing."""
+    return sorted(state.members.keys() & {*(view.voters or state.voting_members), *state.data_members})
+
+
+def _essential_view(state: ClusterState, view: ClusterView) -> ClusterView:
+    return replace(view, members={m: view.members[m] for m in _essential(state, view) if m in view.members})
 
 
 def tolerance_of_answers(
@@ -106,20 +126,89 @@ def _kinds(state: ClusterState, view: ClusterView) -> list[list[str]]:
 
     These are the voting replicas that are well, and the other voters without a part in commits. The replicas are in
     the order of succession: losing the first ones is the worst case. The primary is the first kind, because its loss
-    is the most likely to stop writes."""
-    voters = view.voters or tuple(state.members)
+    is the most likely to stop writes. Replicas differ if only one is passive, or if commits depend on their zones."""
+    voters = view.voters or state.voting_members
     reports = {m: view.up(state, m) for m in rules_for(state.engine).successors(state, view) if m in voters}
     well = [m for m, report in reports.items() if report and acknowledges(state, report) and not why_not_ready(report)]
     failed = {(m, source) for source in well for m in failures_in(state, view, source)}
     well = [m for m in well if not any(m in path for path in failed)]
-    votes = [m for m in state.members if m in voters and m not in state.data_members and view.report(state, m)]
-    return [[state.primary], well, votes, *([m] for m in state.members if m not in (state.primary, *well, *votes))]
+    alike: dict[tuple[bool, str], list[str]] = {}
+    for m in well:
+        alike.setdefault((m in state.passive, state.members[m].zone if is_zoned(state) else ""), []).append(m)
+    others = [m for m in _essential(state, view) if m not in (state.primary, *well)]
+    votes = [m for m in others if m not in state.data_members and view.report(state, m)]
+    return [[state.primary], *alike.values(), votes, *([m] for m in others if m not in votes)]
 
 
 def _should_survive(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the configuration promises that writes survive the loss of `name`, if all other members are well."""
-    voters = len(state.members) - len(set(state.joining) - set(view.voters))
+    voters = len(set(state.voting_members) - (set(state.joining) - set(view.voters)))
     return rules_for(state.engine).should_survive(state, name, voters=voters)
+
+
+# --- zones --------------------------------------------------------------------------------------------
+
+
+def predict_zones(state: ClusterState, view: ClusterView) -> tuple[ZoneTolerance, ...]:
+    """Say for each zone whether it can be lost. A member without a zone is taken to survive."""
+    essential, found = set(_essential(state, view)), []
+    causes: dict[object, str] = {}  # one answer serves all zones that have only members without a vote
+    for zone, names in by_zone(state.members.values()).items():
+        kind = frozenset(essential.intersection(names)), _is_silent(state, view, names)
+        if kind not in causes:
+            causes[kind] = explain_zone(state, view, zone).cause
+        found.append(ZoneTolerance(zone, names, can_be_lost=not causes[kind], cause=causes[kind] or None))
+    return tuple(found)
+
+
+def explain_zone(state: ClusterState, view: ClusterView, zone: str) -> ZoneExplanation:
+    """Predict what happens if all hosts of `zone` are lost at once. It must have a member."""
+    lost = by_zone(state.members.values())[zone]
+    unknown = ZoneExplanation("", "zone", serving=False, outcome=(), zone=zone, members=lost)
+    if state.phase is not Phase.STEADY or not _takes_writes(state, view):
+        cause = "the cluster has no settled primary that accepts writes"
+        return replace(unknown, outcome=(cause,), cause=cause)
+    loss = rules_for(state.engine).explain_losses(state, _essential_view(state, view), lost)
+    found = replace(unknown, **msgspec.structs.asdict(replace(loss, member="", role="zone")))
+    if not loss.serving:
+        return found
+    if cause := _why_divided(state, view, lost):
+        return replace(unknown, outcome=(cause,), cause=cause)
+    if _is_silent(state, view, lost):
+        cause = "it may be lost already: none of its members reports"
+    elif state.primary in lost and (why := _why_writes_are_lost(state, view, loss.promoted)):
+        cause = f"acknowledged writes may be lost: {why}"
+    return replace(found, outcome=(*loss.outcome, cause), cause=cause) if cause else replace(found, can_be_lost=True)
+
+
+def _is_silent(state: ClusterState, view: ClusterView, names: Sequence[str]) -> bool:
+    return not any(view.report(state, m) for m in names)
+
+
+def _why_divided(state: ClusterState, view: ClusterView, lost: Sequence[str]) -> str:
+    """One of the remaining voters must be in contact with all others. Today's leader may be their only link."""
+    voters = view.voters or state.voting_members
+    left = {m: report for m in voters if m not in lost and (report := view.report(state, m))}
+    cut = [(m, other) for m, report in left.items() for other in report.unheard or () if other in left and other != m]
+    if not cut or left.keys() - {m for link in cut for m in link}:
+        return ""
+    return f"the other controllers may find no leader: {cut[0][0]} does not hear {cut[0][1]}"
+
+
+def _why_writes_are_lost(state: ClusterState, view: ClusterView, promoted: str) -> str:
+    """Return why a failover that succeeds may still lose writes, "" if it loses none."""
+    report = view.members[state.primary].report
+    seen = report.observation
+    if state.settings.durability == "async":
+        return "durability is async"
+    if seen is None or not _commits_wait(state, seen):
+        return f"commits on {state.primary} wait for no replica"
+    if state.engine.traits.counts_acks and seen.semi_sync.waits_for < state.required_acks:
+        return f"commits on {state.primary} wait for too few replicas"
+    if report.unreplicated or report.fitness.unprotected:
+        return f"some writes of {state.primary} reach no replica"
+    missing = view.members[promoted].report.fitness.missing_rows
+    return f"{promoted} {missing}" if missing else ""
 
 
 # --- transactions at risk -----------------------------------------------------------------------------
@@ -137,13 +226,13 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
     for name in state.data_members:
         if name != state.primary:
             safe |= _kept_on(state, view, name, is_successor=name in successors)
-    following = [m for m in successors if acknowledges(state, view.up(state, m))]
+    following = [m for m in successors if m not in state.passive and acknowledges(state, view.up(state, m))]
     if following and _commits_wait(state, primary):
         earlier = view.members[state.primary].earlier
         had = earlier.observation if earlier else None
         # If no other replica can acknowledge, each commit has waited for one of these members.
         others = len(primary.group.members) - 1 if primary.group else primary.semi_sync.clients
-        alone = others <= len(following) and {*following, state.primary} == set(state.sync_set)
+        alone = others <= len(following) and set(following) == set(state.acknowledgers)
         if alone or (had is not None and had.gtid_executed <= safe):
             return 0
     return (primary.gtid_executed - safe).count()

@@ -10,11 +10,12 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLState
+from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLState, ZoneTolerance
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.maintenance import NO_END, utc
 from raftctl.cluster.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
+from raftctl.cluster.zones import by_zone
 from raftctl.status.backups import judge_backups
 from raftctl.status.evidence import Answer, Evidence, gather_evidence
 from raftctl.status.issues import find_issues, single_points, vip_reports
@@ -95,6 +96,7 @@ def build_status(
         group_mode=_group_mode(evidence),
         vip=_vip_row(evidence),
         backup=backup,
+        zones=tolerance.zones or _unjudged_zones(evidence),
     )
 
 
@@ -130,6 +132,7 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> Me
         priority=member.priority,
         controller_error=evidence.controller_error(name),
         leader_contact=name in evidence.heard if state else None,
+        should_vote=member.vote,
     )
     if drain := state.drains.get(name) if state else None:
         until = utc(drain.until_ms) if drain.until_ms else NO_END
@@ -292,6 +295,7 @@ def _durability(state: ClusterState | None) -> Durability:
         required_acks=state.required_acks,
         sync_set=state.sync_set,
         acknowledge_from=state.settings.acknowledge_from if state.engine.traits.counts_acks else None,
+        passive=state.passive,
     )
 
 
@@ -310,7 +314,9 @@ def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> FaultT
     if state is None or evidence.newest is None or state.primary not in evidence.facts:
         return FaultTolerance()
     told = leader.outlook if leader is not None and leader.state.version == state.version else None
-    if is_calm and told is not None and told.failures_tolerated and told.transactions_at_risk == 0:
+    zones = by_zone(state.members.values())
+    is_complete = told is not None and {zone.name: zone.members for zone in told.zones} == zones
+    if is_calm and is_complete and told and told.failures_tolerated and told.transactions_at_risk == 0:
         return told
     # The leader can use only members that it hears. Without a leader, it remains open who will hear whom.
     heard = evidence.heard if evidence.quorum.ok else evidence.facts.keys()
@@ -318,10 +324,17 @@ def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> FaultT
     found = foresee(state, usable, evidence.newest.raft.voters)
     if not evidence.quorum.ok:
         return FaultTolerance(transactions_at_risk=found.transactions_at_risk)
-    if any(name in heard and name not in usable for name in state.members):
+    if any(name in heard and name not in usable for name in state.voting_members):
         # The leader hears a member that gave no answer here. Promise nothing for it, but do not call it lost.
         return msgspec.structs.replace(found, single_points=told.single_points if told else {})
     return found
+
+
+def _unjudged_zones(evidence: Evidence) -> tuple[ZoneTolerance, ...]:
+    """Return the zones if the planner cannot be asked. Then none can be lost."""
+    members = evidence.state.members if evidence.state and evidence.state.members else evidence.members
+    cause = "no primary reports" if evidence.quorum.ok else "no leader with a quorum is known"
+    return tuple(ZoneTolerance(zone, names, False, cause) for zone, names in by_zone(members.values()).items())
 
 
 def _at_risk(evidence: Evidence, tolerance: FaultTolerance) -> AtRisk:

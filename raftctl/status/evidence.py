@@ -79,7 +79,8 @@ def gather_evidence(members: Mapping[str, Member], answers: Mapping[str, Answer]
     state = newest.state if newest else None
     everyone = {**members, **(state.members if state else {})}
     configured = newest.raft.voters if newest else ()
-    voters = frozenset(configured or (state.members if state and state.members else members))
+    known = state.members if state and state.members else members
+    voters = frozenset(configured or (name for name, member in known.items() if member.vote))
     # Members of an earlier incarnation or another branch do not count: `force-members` excluded them.
     peers = {n: f for n, f in facts.items() if newest and _line(f.state) == _line(newest.state)}
     leader, live = _find_leader(peers, voters)

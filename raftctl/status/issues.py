@@ -179,7 +179,7 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
     if state and state.members and row.name not in state.members:
         yield Issue(IssueCode.NOT_A_MEMBER, row.name, "in the inventory, but not in the cluster")
         return
-    if row.vote not in (None, "voter"):
+    if row.should_vote and row.vote not in (None, "voter"):
         why = "yet: it must first catch up with the Raft log" if row.raft.state else "while its controller is away"
         yield Issue(IssueCode.NOT_A_VOTER, row.name, f"does not vote {why}")
     if state and state.leaving == row.name:

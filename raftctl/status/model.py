@@ -9,7 +9,7 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.facts import Kept
+from raftctl.cluster.facts import Kept, ZoneTolerance
 from raftctl.cluster.observation import reader_text
 from raftctl.status.catalogue import IssueCode as IssueCode  # noqa: PLC0414 (part of this format)
 
@@ -147,6 +147,7 @@ class MemberRow(msgspec.Struct, frozen=True):
     drain_reason: str | None = None
     controller_error: str | None = None  # why its controller gave no answer
     leader_contact: bool | None = None  # whether it is the Raft leader, or in contact with it
+    should_vote: bool = True  # False with `raftctl_vote: false`
 
 
 class Quorum(msgspec.Struct, frozen=True):
@@ -166,6 +167,7 @@ class Durability(msgspec.Struct, frozen=True):
     required_acks: int | None = None
     sync_set: tuple[str, ...] | None = None
     acknowledge_from: str | None = None  # None with the engine `group`, which has no such setting
+    passive: tuple[str, ...] = ()  # replicas of the sync set that may take over, but do not acknowledge
 
 
 class PauseInfo(msgspec.Struct, frozen=True):
@@ -259,6 +261,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     notices: tuple[Notice, ...] = ()
     vip: VipRow | None = None
     backup: BackupRow | None = None  # None if no member that answers has backups turned on
+    zones: tuple[ZoneTolerance, ...] = ()
 
     @property
     def availability_issues(self) -> tuple[Issue, ...]:

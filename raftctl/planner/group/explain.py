@@ -174,7 +174,8 @@ def _blocked(
     causes = [f"the group has no majority without {names}", *(unfit_ones | dict(failing)).values()]
     if left < needed:
         causes.append(f"the controllers have no majority either{missing_voters(state, view, lost)}")
-    again = f"writes resume when {names} is back. If {names} is permanently lost, run `raftctl force-members`"
+    they_are = f"{names} {'is' if len(lost) == 1 else 'are'}"
+    again = f"writes resume when {they_are} back. If {they_are} permanently lost, run `raftctl force-members`"
     outcome = (waits, *causes[1:], again)
     return Explanation(
         member, role_of(state, member), False, outcome, refusals=decided.refusals, cause="; ".join(causes)

@@ -15,7 +15,7 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.zones import is_zoned
+from raftctl.cluster.zones import is_zoned, zones_of
 from raftctl.planner.explanation import (
     Candidate,
     Explanation,
@@ -179,7 +179,7 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
     if len(well) == len(others):
         return found  # it does not matter which one has the last write
     # A slow member is passed over if each acknowledged write is also on a member that is neither slow nor lost.
-    has_substitute = state.required_acks > len(slow | (receiving.keys() & lost))
+    has_substitute = state.required_acks > len((slow | (receiving.keys() & lost)) - set(state.passive))
     for one in others:
         if one.name not in receiving or one in well[1:] or (one.eligible and one.name in slow and has_substitute):
             continue
@@ -263,10 +263,12 @@ def _first_write(
     hindered = {one.name: why for one in others if (why := _cannot_follow(state, view, chosen, one))}
     able = [one.name for one in others if one.name not in hindered]
     if len(able) < chosen.required_acks:
-        return _too_few(state, view, chosen.required_acks, able, hindered)
+        return _too_few(state, view, chosen.required_acks, able, hindered, passive=chosen.passive)
     if chosen.required_acks < state.required_acks:
         return True, f"durability is lowered: {chosen.required_acks} of {state.required_acks} replicas acknowledge"
-    return True, f"its writes are acknowledged by {', '.join(able) or 'nobody'}; needed: {chosen.required_acks}"
+    line = f"its writes are acknowledged by {', '.join(able) or 'nobody'}; needed: {chosen.required_acks}"
+    is_alone = is_zoned(state) and len(zones_of(state, chosen.sync_set)) == 1
+    return True, f"{line}. They are in one zone until another one has caught up" if is_alone else line
 
 
 def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one: Candidate) -> str | None:
@@ -296,9 +298,9 @@ def _others_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...], 
     others = [m for m in state.data_members if m not in (state.primary, *lost, *state.passive)]
     hindered = {m: why for m in others if (why := _cannot_acknowledge(state, view, m))}
     able = [m for m in others if m not in hindered]
-    serving, line = True, f"{state.primary} stays primary: writes do not wait for {member}. {votes}"
+    serving, line = True, f"{state.primary} stays primary: writes do not wait for {', '.join(lost)}. {votes}"
     if len(able) < needed:
-        serving, line = _too_few(state, view, needed, able, hindered)
+        serving, line = _too_few(state, view, needed, able, hindered, passive=set(state.passive) - set(lost))
     elif set(lost) & set(state.acknowledgers):
         line = f"{state.primary} stays primary: acknowledgements from {', '.join(able) or 'nobody'}, needed: {needed}"
     return Explanation(member, role_of(state, member), serving, outcome=(line,), cause="" if serving else line)
@@ -328,8 +330,17 @@ def _cannot_acknowledge(state: ClusterState, view: ClusterView, member: str) -> 
 
 
 def _too_few(
-    state: ClusterState, view: ClusterView, needed: int, able: list[str], hindered: Mapping[str, str]
+    state: ClusterState,
+    view: ClusterView,
+    needed: int,
+    able: list[str],
+    hindered: Mapping[str, str],
+    *,
+    passive: Collection[str],
 ) -> tuple[bool, str]:
+    if state.settings.durability_policy == "available":  # then the passive replicas begin to acknowledge
+        slow = [m for m in sorted(passive) if _trails(state, view, m)]
+        hindered = {**hindered, **{m: f"{m} is far behind in receiving from {state.primary}" for m in slow}}
     # A replica that receives stays in the sync set, however far behind it is. So commits wait for it.
     if state.settings.durability_policy == "available" and not any(_trails(state, view, m) for m in hindered):
         rest = f"acknowledgements from {len(able) or 'none'} of the replicas"
