@@ -117,9 +117,10 @@ def check_configured(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
     if not old:
         return
     name, where = new[0], ", ".join(old)
+    voters = {member.name for member in cluster.members().values() if member.vote}
     if state is not None and name in state.joining:
         hint = f"run `raftctl member add {name}` again"
-    elif len(old) <= len(facts) // 2:
+    elif 2 * len(voters.intersection(old)) <= len(voters):
         hint = f"if you have uninstalled raftctl, do it on {where} too: playbooks/uninstall.yml with "
         hint += f"`--limit {','.join(old)}`. If the other hosts were lost, see docs/operate/recovery.md"
     else:
@@ -175,7 +176,8 @@ def _fingerprint(secrets: Secrets) -> str:
 
 def _identity(member: Member) -> dict[str, str]:
     mysql = member.mysql or "none"
-    return {"role": member.role, "Raft address": member.raft, "API address": member.api, "MySQL address": mysql}
+    addresses = {"Raft address": member.raft, "API address": member.api, "MySQL address": mysql}
+    return {"role": member.role, "raftctl_vote": str(member.vote).lower(), **addresses}
 
 
 def ineffective_settings(cluster: ClusterInventory, state: ClusterState) -> list[str]:

@@ -50,7 +50,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, Phase, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
-from raftctl.inventory.relations import require_odd_number
+from raftctl.inventory.relations import require_layout
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.server_config import When
@@ -96,7 +96,7 @@ def bootstrap(
 def begin(cluster: ClusterInventory, *, dry_run: bool) -> contextlib.AbstractContextManager[Runner]:
     """Lock the cluster for a bootstrap. Raises RaftctlError."""
     if not (cluster.credentials / "secrets.json").exists():
-        require_odd_number(cluster)  # a new cluster: refuse before asking any host
+        require_layout(cluster)  # a new cluster: refuse before asking any host
     return operation(cluster, "bootstrap", dry_run=dry_run)
 
 
@@ -142,7 +142,7 @@ def _examine_plan(
         plans, findings = plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True)
         return findings + check_running(cluster, primary=primary, plans=plans)
     try:
-        require_odd_number(cluster)
+        require_layout(cluster)
         first = find_primary(cluster, facts, secrets)
     except (RefusedError, UsageError) as error:
         return [failure(cluster.name, "primary", str(error), error.hint)]
@@ -191,7 +191,7 @@ class _Bootstrap:
         """Return the first primary, None if the cluster exists, and the plan for each mysqld."""
         secrets, first = self._credentials.secrets, None
         if state is None:
-            require_odd_number(self._cluster)
+            require_layout(self._cluster)
         if state is None and not is_formed(self._cluster, facts):
             first = find_primary(self._cluster, facts, secrets)  # it refuses before any change
             servers, findings = plan_adoption(self._cluster, facts, secrets, first)

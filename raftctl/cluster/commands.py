@@ -289,16 +289,22 @@ class RemoveMember(Decision, frozen=True, kw_only=True, tag="remove-member"):
 
 
 class SetMember(Decision, frozen=True, kw_only=True, tag="set-member"):
-    """Change a member's role, zone or priority. None means no change.
+    """Change a member's role, zone, priority or vote. None means no change.
 
     From `data` to `async`: the member first stops acknowledging writes, then CompleteRetirement changes the role.
-    From `async` to `data`: the member joins like a new member. A witness has no MySQL, so its role cannot change."""
+    From `async` to `data`: the member joins like a new member. A witness has no MySQL, so its role cannot change.
+    The role `data` comes with a vote."""
 
     member: str
     role: MemberRole | None = None
     zone: str | None = None
     priority: int | None = None
     why: str = ""
+    vote: bool | None = None
+
+    @property
+    def needs_version(self) -> int:
+        return FIRST_CLUSTER_VERSION if self.vote is None else ZONES_VERSION
 
 
 class CompleteRetirement(Decision, frozen=True, kw_only=True, tag="complete-retirement"):

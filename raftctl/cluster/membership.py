@@ -2,10 +2,15 @@
 
 Raft keeps a list of voters. The cluster state keeps a list of members with addresses. Both lists change in steps:
 
-    add a member         AddMember -> Raft adds a non-voter -> Raft makes it a voter -> CompleteJoin
+    add a member         AddMember -> Raft adds a learner -> Raft makes it a voter -> CompleteJoin
     remove a member      BeginRemoval -> (switchover, stop acknowledging) -> Raft removes it -> RemoveMember
     set role to `async`  SetMember -> (stop acknowledging) -> CompleteRetirement
     set role to `data`   SetMember -> CompleteJoin
+    take a vote          SetMember -> (CompleteRetirement) -> Raft makes it a learner
+    give a vote          SetMember -> Raft makes it a voter
+
+A member without a `vote` stays a learner. A data member has `vote` false only while it is retiring. It votes until it
+has the role `async`, and gets `vote` back if that change is cancelled.
 
 With this order, the cluster state always has the address of every Raft node. A new leader can continue after any step.
 A name can be reused only after Raft has committed the old member's removal. Otherwise a new host with an empty log
@@ -40,6 +45,8 @@ def _add(state: ClusterState, command: c.AddMember) -> ClusterState | Rejection:
         return Rejection.ALREADY_A_MEMBER
     if any(addresses(member) & addresses(other) for other in state.members.values()):
         return Rejection.ADDRESS_IN_USE
+    if lacks_its_vote(member):
+        return Rejection.INVALID_MEMBER
     state = replace(state, member_changes=state.member_changes + 1)
     if member.role is MemberRole.DATA:
         return _join_as_data(state, member)
@@ -59,9 +66,29 @@ def _join_as_data(state: ClusterState, member: Member) -> ClusterState:
 
 def with_primary(state: ClusterState, name: str) -> ClusterState:
     """Make `name` the primary. A primary cannot change to the role `async` or be rebuilt, so cancel such plans."""
-    retiring = tuple(m for m in state.retiring if m != name)
     rebuilds = {m: uuid for m, uuid in state.rebuilds.items() if m != name}
-    return replace(state, primary=name, target="", retiring=retiring, rebuilds=rebuilds)
+    return replace(cancel_retirement(state, (name,)), primary=name, target="", rebuilds=rebuilds)
+
+
+def cancel_retirement(state: ClusterState, members: Collection[str]) -> ClusterState:
+    """Let those of `members` that are retiring keep the role `data`, and so their vote."""
+    stay = {m: replace(state.members[m], vote=True) for m in state.retiring if m in members}
+    return replace(state, members=state.members | stay, retiring=tuple(m for m in state.retiring if m not in stay))
+
+
+def lacks_its_vote(member: Member) -> bool:
+    return member.role is MemberRole.DATA and not member.vote
+
+
+def as_set(member: Member, command: c.SetMember) -> Member:
+    """Return the member as it is when all steps of `command` are done."""
+    return replace(
+        member,
+        role=command.role or member.role,
+        zone=member.zone if command.zone is None else command.zone,
+        priority=member.priority if command.priority is None else command.priority,
+        vote=(member.vote or command.role is MemberRole.DATA) if command.vote is None else command.vote,
+    )
 
 
 def addresses(member: Member) -> set[str]:
@@ -150,11 +177,10 @@ def _set_member(state: ClusterState, command: c.SetMember) -> ClusterState | Rej
     role = member.role if command.role is None else command.role
     if (role is MemberRole.WITNESS) != (member.role is MemberRole.WITNESS):
         return Rejection.INVALID_ROLE
-    placed = replace(
-        member,
-        zone=member.zone if command.zone is None else command.zone,
-        priority=member.priority if command.priority is None else command.priority,
-    )
+    then = as_set(member, command)
+    if lacks_its_vote(then) and (command.role or member.name not in state.retiring):
+        return Rejection.INVALID_ROLE
+    placed = replace(then, role=member.role)
     retires = role is MemberRole.ASYNC and member.role is MemberRole.DATA
     if placed == member and role is member.role and retires == (member.name in state.retiring):
         return Rejection.NOTHING_TO_DO

@@ -39,9 +39,12 @@ class FailoverRequest(_Body, frozen=True):
 
 
 class AddRequest(_Body, frozen=True):
-    """POST /v1/members/add."""
+    """POST /v1/members/add. The member votes unless `vote` or `member.vote` is false.
+
+    Send `vote`: a leader of 1.1.0 or earlier refuses it, but would overlook `member.vote`."""
 
     member: Member
+    vote: bool = True
 
 
 class RemoveRequest(_Body, frozen=True):
@@ -69,6 +72,7 @@ class SetRequest(_Body, frozen=True):
     role: MemberRole | None = None
     zone: str | None = None
     priority: Annotated[int, msgspec.Meta(ge=-PRIORITY_MAX, le=PRIORITY_MAX)] | None = None
+    vote: bool | None = None
 
 
 class DrainRequest(_Body, frozen=True):

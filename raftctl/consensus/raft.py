@@ -73,7 +73,7 @@ class Raft:
         """Start from what is on disk: `hard_state`, `snapshot` and later `entries`.
 
         The state machine must already have loaded the snapshot."""
-        log = RaftLog(entries, initial=Membership.of(config.voters), snapshot=snapshot)
+        log = RaftLog(entries, initial=Membership.of(config.voters, config.learners), snapshot=snapshot)
         self._state = State(config, hard_state, log, rng, now)
         self._state.check_invariants()
 
@@ -129,6 +129,12 @@ class Raft:
         self._state.advance(now)
         self._require_leadership()
         return replication.quorum_contact(self._state)
+
+    def heard_leader(self, now: float) -> str:
+        """Return `leader`, but "" on a learner that no longer hears it. A voter forgets it when it campaigns."""
+        state = self._state
+        state.advance(now)
+        return state.leader if state.is_voter or state.hears_leader else ""
 
     def has_settled(self, peer: str, since: float, now: float) -> bool:
         """Whether heartbeats work again after the reconnect to `peer` at time `since`.

@@ -247,8 +247,8 @@ class Config(msgspec.Struct, frozen=True):
 
     The election timeout is random: 1 to 1.2 times `election_timeout` (Raft paper section 5.2).
 
-    `voters` applies until the log holds a configuration, which the first leader writes. A node that joins an existing
-    group starts without voters and learns them from the leader.
+    `voters` and `learners` apply until the log holds a configuration, which the first leader writes. A node that joins
+    an existing group starts without voters and learns them from the leader.
 
     Followers learn of a commit from the next AppendEntries. If no AppendEntries is sent within `commit_notice_delay`,
     the leader sends an empty one. The delay lets the client get its answer first, and saves messages under load."""
@@ -260,3 +260,4 @@ class Config(msgspec.Struct, frozen=True):
     commit_notice_delay: float = 0.0005
     max_entries_per_append: int = 100
     max_bytes_per_append: int = 1 << 20
+    learners: tuple[str, ...] = ()

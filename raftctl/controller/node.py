@@ -23,6 +23,7 @@ from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
+from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
@@ -137,10 +138,12 @@ class Node:
         config = self.config
         # Only a founding member takes the voters from its configuration. A joining member learns them from the leader.
         founds = self._current.incarnation == incarnation.FIRST and not config.joins
+        founders = config.peers if founds else {}
         return RaftNode(
             config=Config(
                 node_id=config.node,
-                voters=tuple(sorted(config.peers)) if founds else (),
+                voters=tuple(sorted(name for name in founders if founders[name].vote)),
+                learners=tuple(sorted(name for name in founders if not founders[name].vote)),
                 election_timeout=config.raft.election_timeout,
                 heartbeat_interval=config.raft.heartbeat_interval,
                 max_entries_per_append=config.raft.log_batch_size,
@@ -440,7 +443,7 @@ class Node:
                 voters=status.voters,
                 learners=status.learners,
             ),
-            report=report,
+            report=msgspec.structs.replace(report, knows_version=CLUSTER_VERSION),
             state=msgspec.structs.replace(state, history=(), settings=with_times(state.settings, *wanted)),
             connected=status.connected,
             quorum_contact_seconds=contact_age if contact_age is not None and math.isfinite(contact_age) else None,

@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from raftctl.client.api import CallError
 from raftctl.client.cluster import Cluster, open_cluster, requester
 from raftctl.client.selection import Selection
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import AddRequest, SwitchoverRequest
-from raftctl.cluster.state import ClusterState, HistoryEntry, Member, Phase
+from raftctl.cluster.state import ZONES_VERSION, ClusterState, HistoryEntry, Member, Phase
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus
 from raftctl.waiting import POLL_SECONDS, Deadline
@@ -140,6 +141,14 @@ class MemberRequest(Request):
     def name(self) -> str:
         return str(self.body.member.name if isinstance(self.body, AddRequest) else self.body.name)
 
+    def plan(self) -> list[str]:
+        body = self.body
+        names_vote = not body.vote if isinstance(body, AddRequest) else getattr(body, "vote", None) is not None
+        if names_vote and (old := [m for m, one in self.facts().items() if one.report.knows_version < ZONES_VERSION]):
+            text = f"the raftctl on {', '.join(sorted(old))} is too old for members that do not vote"
+            raise RefusedError(text, reason=Rejection.NEEDS_UPGRADE, hint="upgrade it with `raftctl bootstrap`")
+        return super().plan()
+
     def state(self) -> ClusterState:
         """Return the newest cluster state. Raises NoQuorumError if no controller answers."""
         facts = self._newest()
@@ -156,12 +165,27 @@ class MemberRequest(Request):
         """Wait until `done(state)`. If `under_way(state)` becomes false first, the change was cancelled.
 
         `seconds` is the default of `--timeout`. A timeout does not cancel the change."""
+        self._wait(lambda facts: done(facts.state), under_way, seconds, progress)
+
+    def wait_for_vote(self, seconds: float, progress: Callable[[str], None]) -> None:
+        """Wait until Raft has committed the vote that the request asks for, and a voter leads."""
+        name, vote = self.name, self.body.vote
+
+        def done(facts: MemberFacts) -> bool:
+            raft = facts.raft
+            return (name in raft.voters) == vote and raft.leader in raft.voters and raft.commit_index == raft.log_index
+
+        self._wait(done, lambda state: (name in state.voting_members) == vote, seconds, progress)
+
+    def _wait(
+        self, done: Callable[[MemberFacts], bool], under_way: Until, seconds: float, progress: Callable[[str], None]
+    ) -> None:
         name, command = self.name, f"`member {self.kind} {self.name}`"
         for _ in Deadline(self.timeout or seconds).tries():
             facts = self._newest()
             if facts is None or facts.raft.applied_index < self.index:
                 continue
-            if done(facts.state):
+            if done(facts):
                 return
             if not under_way(facts.state):
                 seen = f"{name} has become the primary meanwhile" if facts.state.primary == name else ""
@@ -191,6 +215,8 @@ def _doing(cluster: Cluster, newest: MemberFacts, name: str) -> str:
         note = cluster.ask(member, _ANSWER_SECONDS).report.note
     except CallError as error:
         return f"its controller does not answer: {error}"
+    if not member.vote and name not in state.retiring:
+        return note or ("gives up its vote" if name in newest.raft.voters else "catches up")
     if name in newest.raft.learners:
         return note or "catches up with the Raft log"
     return note or "waits until it is allowed to acknowledge writes"

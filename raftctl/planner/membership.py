@@ -30,9 +30,10 @@ from raftctl.cluster.commands import (
     SetMember,
 )
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.membership import addresses, what_is_wrong, what_is_wrong_about_its_place
+from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
+from raftctl.planner import layout
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import START_AFRESH, Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
@@ -85,7 +86,8 @@ class Membership:
         leaves = self._leave(state, view) if state.leaving else None
         if leaves is not None and not isinstance(leaves, list):
             return leaves
-        return _join(state, view) or leaves  # a removal may wait for the member that joins
+        # A removal may wait for the member that joins. Votes are given before others are taken.
+        return _join(state, view) or layout.take_vote(state, view) or leaves
 
     def _leave(self, state: ClusterState, view: ClusterView) -> Step | Reshape | list[Refusal] | None:
         name = state.leaving
@@ -122,6 +124,11 @@ class Membership:
                 return [Refusal(Reason.INVALID_MEMBER, text, other.name, "give the new member another name")]
         if wrong := what_is_wrong(member) or ("" if member.uid else "a new member needs its own uid"):
             return [Refusal(Reason.INVALID_MEMBER, wrong, member.name)]
+        if lacks_its_vote(member):
+            text, hint = f"{member.name} needs a vote as a data member", "give it the role async, or a vote"
+            return [Refusal(Reason.INVALID_MEMBER, text, member.name, hint)]
+        if refusal := layout.refuse_zones(state, member.name, member):
+            return [refusal]
         return AddMember(based_on=state.version, member=member, why=f"requested by {by}", by=by)
 
     def request_removal(
@@ -129,8 +136,8 @@ class Membership:
     ) -> BeginRemoval | list[Refusal]:
         """Remove a member, if the others keep a majority and enough replicas."""
         refusal = not_steady(state) or unknown_member(state, name) or _under_way(state, name)
-        refusal = refusal or _last(state, name) or _needed_for_quorum(state, view, name)
-        if refusal:
+        refusal = refusal or _last(state, name) or layout.needed_for_quorum(state, view, name)
+        if refusal := refusal or layout.refuse_zones(state, name, None):
             return [refusal]
         if name == state.primary:
             handed = self.request_switchover(state, view, by=by)
@@ -152,25 +159,26 @@ class Membership:
         role: MemberRole | None = None,
         zone: str | None = None,
         priority: int | None = None,
+        vote: bool | None = None,
         by: str,
     ) -> SetMember | list[Refusal]:
-        """Return the command that sets a member's role, zone or priority.
+        """Return the command that sets a member's role, zone, priority or vote.
 
         Return an empty list if the member already has these values."""
         if refusal := not_steady(state) or unknown_member(state, name) or self._role_refused(state, view, name, role):
             return [refusal]
-        member = state.members[name]
-        goes = role is MemberRole.ASYNC and member.role is MemberRole.DATA
-        now = (member.role, member.zone, member.priority, name in state.retiring)
-        role_then = member.role if role is None else role
-        zone_then = member.zone if zone is None else zone
-        priority_then = member.priority if priority is None else priority
-        if now == (member.role if goes else role_then, zone_then, priority_then, goes):
+        member, why = layout.intended(state, name), f"requested by {by}"
+        if vote == member.vote and (vote or role is not MemberRole.DATA):
+            vote = None  # it must not raise the cluster version for nothing
+        command = SetMember(
+            based_on=state.version, member=name, role=role, zone=zone, priority=priority, vote=vote, why=why, by=by
+        )
+        if (then := as_set(member, command)) == member:
             return []
-        if wrong := what_is_wrong_about_its_place(zone=zone_then, priority=priority_then):
+        if wrong := what_is_wrong_about_its_place(zone=then.zone, priority=then.priority):
             return [Refusal(Reason.INVALID_MEMBER, wrong, name)]
-        why = f"requested by {by}"
-        return SetMember(based_on=state.version, member=name, role=role, zone=zone, priority=priority, why=why, by=by)
+        refusal = layout.refuse_vote(state, view, then) or layout.refuse_zones(state, name, then)
+        return [refusal] if refusal else command
 
     def _role_refused(
         self, state: ClusterState, view: ClusterView, name: str, role: MemberRole | None
@@ -186,7 +194,9 @@ class Membership:
             return _silent(state, view, name) or _errant(state, view, name) or _unfit_as_data(state, view, name)
         if name == state.primary:
             return Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary", name, "run `raftctl switchover` first")
-        return _under_way(state, name) or _last(state, name) or self.refuse_removal(state, view, name)
+        then = msgspec.structs.replace(member, role=role)
+        refusal = _under_way(state, name) or _last(state, name) or layout.refuse_zones(state, name, then)
+        return refusal or self.refuse_removal(state, view, name)
 
     def request_rebuild(
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
@@ -265,11 +275,11 @@ class Membership:
                 return (f"{state.primary} admits {name}, which then replicates",)
 
     def _steps_of_joining(self, state: ClusterState, member: Member) -> tuple[str, ...]:
-        name, after = member.name, len(state.members) + 1
-        lines = [
-            f"{name} receives the log as a learner, and gets a vote once it has caught up",
-            f"a majority is then {after // 2 + 1} of {after}{_warning(after)}",
-        ]
+        name = member.name
+        lines = [f"{name} receives the log as a learner. It has no vote, so the majority stays as it is"]
+        if member.vote:
+            lines = [f"{name} receives the log as a learner, and gets a vote once it has caught up"]
+            lines += [layout.majority_text(state, name, member), *layout.zone_warnings(state, name, member)]
         if member.role is not MemberRole.WITNESS:
             lines.append(f"{name} gets its data by CLONE from {state.primary} if it lacks them")
             is_data = member.role is MemberRole.DATA
@@ -280,8 +290,9 @@ class Membership:
         lines = [f"the best replica replaces {name} as the primary (switchover)"] if name == state.primary else []
         if name in state.sync_set:
             lines.append(self._departure(name))
-        after = len(state.members) - 1
-        lines.append(f"{name} leaves Raft: a majority is then {after // 2 + 1} of {after}{_warning(after)}")
+        if state.members[name].vote:
+            lines.append(f"{name} leaves Raft: {layout.majority_text(state, name, None)}")
+            lines += layout.zone_warnings(state, name, None)
         lines.append(f"{name} is no longer a member; its replication account is dropped")
         return tuple(lines)
 
@@ -300,7 +311,11 @@ class Membership:
             lines += [f"{name} has the role async: it follows, never acknowledges and is never promoted"]
         elif wanted.role is MemberRole.DATA:
             lines += [f"{name} has the role data and joins {self.circle}"]
-        return tuple(lines)
+        then = as_set(layout.intended(state, name), wanted)
+        if then.vote != member.vote:
+            change = "gets a vote" if then.vote else "loses its vote"
+            lines.append(f"{name} {change}: {layout.majority_text(state, name, then)}")
+        return (*lines, *layout.zone_warnings(state, name, then))
 
 
 def _is_rebuilt(state: ClusterState, view: ClusterView, member: str, old_uuid: str) -> bool:
@@ -317,7 +332,7 @@ def _without(names: tuple[str, ...], name: str) -> tuple[str, ...]:
 
 
 def _join(state: ClusterState, view: ClusterView) -> Step | Reshape | None:
-    """Return the next step to make every member a Raft voter.
+    """Return the next step to bring every member into Raft, as a voter if it should vote.
 
     This includes members that return after `raftctl force-members`."""
     for name in sorted(state.members):
@@ -326,7 +341,7 @@ def _join(state: ClusterState, view: ClusterView) -> Step | Reshape | None:
         report = view.report(state, name)
         if name not in (*view.voters, *view.learners):
             return Reshape(view.voters, (*view.learners, name))
-        if name in view.learners:
+        if name in view.learners and layout.should_vote(state.members[name]):
             # The learner's Raft log has reached the current state, so as a voter it will not delay decisions.
             if report is not None and report.version == state.version:
                 return Reshape((*view.voters, name), _without(view.learners, name))
@@ -381,18 +396,6 @@ def _last(state: ClusterState, name: str) -> Refusal | None:
     if len(state.members) > 1 and _without(state.data_members, name):
         return None
     return Refusal(Reason.LAST_MEMBER, f"{name} is the only member with data", name, "add another data member first")
-
-
-def _needed_for_quorum(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
-    """Refuse to remove `name` if no majority of the remaining voters is reachable."""
-    rest = [voter for voter in view.voters if voter != name]
-    there = [voter for voter in rest if view.report(state, voter) is not None]
-    needed = len(rest) // 2 + 1
-    if not rest or len(there) >= needed:
-        return None
-    gone = ", ".join(voter for voter in rest if voter not in there)
-    text = f"without {name} only {len(there)} of {len(rest)} voters would answer, {needed} are needed (missing: {gone})"
-    return Refusal(Reason.WOULD_LOSE_QUORUM, text, name, f"bring {gone} back, or remove {gone} first")
 
 
 def _silent(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
@@ -462,7 +465,3 @@ def _called(role: MemberRole) -> str:
 
 def _note(note: str) -> str:
     return f'. Its controller reports "{note}"' if note else ""
-
-
-def _warning(voters: int) -> str:
-    return "" if voters % 2 else f" ({voters} voters tolerate no more failures than {voters - 1})"

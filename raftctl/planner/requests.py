@@ -20,7 +20,7 @@ from raftctl.cluster.request_bodies import (
     SwitchoverRequest,
     UndrainRequest,
 )
-from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
+from raftctl.cluster.state import ZONES_VERSION, ClusterState, Member, MemberRole, Phase
 from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text
 from raftctl.planner.membership import Membership, Requested, not_steady, unknown_member
@@ -102,7 +102,8 @@ def _member_command(
     request: AddRequest | RemoveRequest | RebuildRequest | RejoinRequest | SetRequest,
 ) -> Requested | list[Refusal]:
     match request:
-        case AddRequest(by=by, member=member):
+        case AddRequest(by=by, member=member, vote=vote):
+            member = msgspec.structs.replace(member, vote=member.vote and vote)
             return too_old_for(state, view, member) or membership.request_add(state, member, by=by)
         case RemoveRequest(by=by, name=name):
             return membership.request_removal(state, view, name, by=by)
@@ -110,8 +111,8 @@ def _member_command(
             return membership.request_rebuild(state, view, name, by=by)
         case RejoinRequest(by=by, name=name):
             return membership.request_rejoin(state, view, name, by=by)
-        case SetRequest(by=by, name=name, role=role, zone=zone, priority=priority):
-            return membership.request_set(state, view, name, role=role, zone=zone, priority=priority, by=by)
+        case SetRequest(by=by, name=name, role=role, zone=zone, priority=priority, vote=vote):
+            return membership.request_set(state, view, name, role=role, zone=zone, priority=priority, vote=vote, by=by)
 
 
 # --- drains -------------------------------------------------------------------------------------------
@@ -196,7 +197,7 @@ def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Ref
 
     This is no cluster version, which would end the way back to 1.0.0 for clusters with short names too.
     1.0.0 cannot be installed later either: it refuses an inventory with such a name."""
-    if not is_long(new.name, runs_mysql=new.mysql is not None):
+    if state.cluster_version >= ZONES_VERSION or not is_long(new.name, runs_mysql=new.mysql is not None):
         return []
     hint = "start it and upgrade it with `raftctl bootstrap`, or give the new member a name of at most 19 characters"
     return [

@@ -304,7 +304,7 @@ class RaftNode:
             node_id=self.config.node_id,
             term=raft.term,
             role=raft.role,
-            leader=raft.leader,
+            leader=raft.heard_leader(self.clock()),
             commit_index=raft.commit_index,
             applied_index=self._applied_index,
             last_index=raft.last_index,

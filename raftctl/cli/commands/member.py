@@ -103,7 +103,7 @@ def add(
     inventory = managed_cluster(options)
     host = inventory.host(inventory.full_name(name))
     name, erases = host.name, force_rebuild in (name, host.name)
-    request = _request(options, "add", AddRequest(member=host.member))
+    request = _request(options, "add", AddRequest(member=host.member, vote=host.member.vote))
     with operation(inventory, f"member add {name}", dry_run=dry_run) as runner:
         try:
             steps, findings, resumes = addition(request, runner.progress, erases=erases)
@@ -200,15 +200,17 @@ def set_(
     options: Options,
     name: Name,
     changes: Annotated[
-        list[str], typer.Argument(metavar="KEY=VALUE...", help="role=data|async, zone=TEXT, priority=NUMBER.")
+        list[str],
+        typer.Argument(metavar="KEY=VALUE...", help="role=data|async, zone=TEXT, priority=NUMBER, vote=true|false."),
     ],
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
-    """Change a member's role, zone or priority.
+    """Change a member's role, zone, priority or vote.
 
     An async member never acknowledges writes and never becomes the primary. Of two equally good candidates, the one
-    with the higher priority becomes the primary.
+    with the higher priority becomes the primary. A member without a vote does not count for the majority. A data
+    member always has one.
 
     Example: raftctl member set db3 role=async
     """
@@ -229,6 +231,9 @@ def set_(
         return settled and role in (None, member.role if member else None)
 
     _carry_out(request, done, lambda s: done(s) or name in (*s.joining, *s.retiring), REMOVAL_SECONDS)
+    if "vote" in wanted:
+        with shown() as progress:
+            request.wait_for_vote(REMOVAL_SECONDS, progress)
     _report(options, request, f"{name} now has {', '.join(changes)}: change the inventory too")
 
 
@@ -237,18 +242,24 @@ app.command()(maintenance.undrain)
 
 
 def _parse_changes(changes: list[str]) -> dict[str, str | int]:
-    """Parse role=..., zone=... and priority=... Raises UsageError."""
+    """Parse role=..., zone=..., priority=... and vote=... Raises UsageError."""
     wanted: dict[str, str | int] = {}
     for change in changes:
         key, equals, value = change.partition("=")
-        if not equals or key not in ("role", "zone", "priority"):
-            raise UsageError(f"cannot set {change}", hint="set role=..., zone=... or priority=...")
+        if not equals or key not in ("role", "zone", "priority", "vote"):
+            raise UsageError(f"cannot set {change}", hint="set role=..., zone=..., priority=... or vote=...")
         if key == "role" and value not in ("data", "async", "witness"):
             raise UsageError(f"a member cannot have the role {value}", hint="use role=data or role=async")
         if key in wanted:
             raise UsageError(f"{key} is given twice", hint="remove one of them")
-        wanted[key] = _priority(value) if key == "priority" else value
+        wanted[key] = _priority(value) if key == "priority" else _vote(value) if key == "vote" else value
     return wanted
+
+
+def _vote(text: str) -> bool:
+    if text.lower() not in ("true", "false"):
+        raise UsageError(f"cannot set vote={text}", hint="use vote=true or vote=false")
+    return text.lower() == "true"
 
 
 def _priority(text: str) -> int:
