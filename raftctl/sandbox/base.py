@@ -18,6 +18,7 @@ from typing import Final, Protocol
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.services import SANDBOX_POLL_SECONDS, ServiceManager, Unit
+from raftctl.inventory.load import parse_inventory
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.layout import Layout
@@ -127,11 +128,13 @@ class AnySandbox(abc.ABC):
         """Write DIR/inventory.yaml. It may have notification URLs, which are secrets."""
         write_private(self.inventory, layouts.inventory(self.directory, self.layout))
 
-    def add(self, *, witness: bool, progress: Progress = ignore_progress) -> str:
+    def add(self, *, witness: bool, vote: bool = True, zone: str = "", progress: Progress = ignore_progress) -> str:
         """Add a host to the sandbox and its inventory, start it, and return its name.
 
         The host runs a mysqld unless it is a witness. The host is not a member of the cluster yet."""
-        self.layout = layouts.extend(self.layout, witness=witness)
+        extended = layouts.extend(self.layout, witness=witness, vote=vote, zone=zone)
+        parse_inventory(layouts.inventory(self.directory, extended).encode(), self.inventory)  # refuses a wrong zone
+        self.layout = extended
         layouts.save(self.directory, self.layout)
         self.write_inventory()
         self.start_all(progress)
@@ -152,6 +155,17 @@ class AnySandbox(abc.ABC):
         if not restart or unit is Unit.CONTROLLER:
             host.services.mask(unit, timeout=CALL_SECONDS)
         host.services.kill(unit, timeout=KILL_SECONDS)
+
+    def power_off(self, names: Sequence[str]) -> None:
+        """Let these hosts lose their power together: none of them sees another one die."""
+        try:
+            self.freeze_hosts(names)
+        finally:
+            on_all(lambda name: self.kill(name, Target.HOST), names)
+
+    def freeze_hosts(self, names: Sequence[str]) -> None:
+        """Freeze those of these hosts that are on, at the same instant."""
+        on_all(lambda host: host.freeze(timeout=KILL_SECONDS), [host for host in map(self.host, names) if host.is_on()])
 
     def stop(self, name: str, target: Target) -> None:
         """Stop one service or a whole host cleanly, like `systemctl stop` or a shutdown.

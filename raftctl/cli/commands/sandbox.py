@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 import shlex
 import shutil
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -57,11 +59,50 @@ class Part(enum.StrEnum):
 
 
 Directory = Annotated[Path, typer.Argument(metavar="DIR", help="The directory of the test cluster.")]
-Member = Annotated[str, typer.Argument(metavar="NAME", help="The member, for example db1 or w1.")]
+Member = Annotated[str | None, typer.Argument(metavar="NAME", help="The member, for example db1 or w1.")]
+Zone = Annotated[
+    str | None, typer.Option("--zone", metavar="ZONE", help="Instead of NAME: all members of this zone at once.")
+]
 WhichPart = Annotated[
     Part, typer.Argument(metavar="PART", help="mysqld, controller, watchdog or host [default: host].")
 ]
 Ungated = Annotated[bool, typer.Option("--ungated", hidden=True)]  # mysqld does not wait for the pre-start check
+
+# The options of `up`
+Nodes = Annotated[int | None, typer.Option(metavar="N", help="Number of voting members with MySQL [default: 3].")]
+Witnesses = Annotated[int, typer.Option(metavar="N", help="Number of members that only vote: w1, w2, ...")]
+NonVoters = Annotated[int, typer.Option(metavar="N", help="Number of read replicas that do not vote: r1, r2, ...")]
+Zones = Annotated[
+    str | None,
+    typer.Option(metavar="A,B...", help="The zone of each member, in the order db1, ..., w1, ..., r1, ..."),
+]
+WhichEngine = Annotated[EngineChoice | None, typer.Option(help="Replication engine [default: semi-sync].")]
+WhichNetwork = Annotated[
+    Network, typer.Option(help="loopback: hosts share one address. netns: each has its own (needs root).")
+]
+WhichDriver = Annotated[
+    Driver, typer.Option(help="Run each host as local processes, or as a container with systemd and SSH.")
+]
+Settings = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--set", metavar="KEY=VALUE", help="Cluster setting, for example failover.cooldown=5s. Can be repeated."
+    ),
+]
+MySQLOptions = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="[NAME:]FILE",
+        help="Your own my.cnf, for all members or for one. The sandbox uses a copy, with its own paths, addresses "
+        "and ports. Can be repeated.",
+    ),
+]
+NoBootstrap = Annotated[
+    bool, typer.Option("--no-bootstrap", help="Start only the MySQL servers, to rehearse `doctor` and `bootstrap`.")
+]
+WithVIP = Annotated[
+    bool, typer.Option("--vip", help="Give the cluster a virtual IP that this machine reaches. Needs --network netns.")
+]
 
 
 def _open(directory: Path) -> AnySandbox:
@@ -75,37 +116,17 @@ def _open(directory: Path) -> AnySandbox:
 def up(
     options: Options,
     directory: Directory,
-    nodes: Annotated[int | None, typer.Option(metavar="N", help="Number of members with MySQL [default: 3].")] = None,
-    witnesses: Annotated[int, typer.Option(metavar="N", help="Number of members that only vote: w1, w2, ...")] = 0,
-    engine: Annotated[EngineChoice | None, typer.Option(help="Replication engine [default: semi-sync].")] = None,
-    network: Annotated[
-        Network, typer.Option(help="loopback: hosts share one address. netns: each has its own (needs root).")
-    ] = Network.LOOPBACK,
-    driver: Annotated[
-        Driver, typer.Option(help="Run each host as local processes, or as a container with systemd and SSH.")
-    ] = Driver.LOCAL,
-    settings: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--set", metavar="KEY=VALUE", help="Cluster setting, for example failover.cooldown=5s. Can be repeated."
-        ),
-    ] = None,
-    mysql_options: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="[NAME:]FILE",
-            help="Your own my.cnf, for all members or for one. The sandbox uses a copy, with its own paths, addresses "
-            "and ports. Can be repeated.",
-        ),
-    ] = None,
-    no_bootstrap: Annotated[
-        bool,
-        typer.Option("--no-bootstrap", help="Start only the MySQL servers, to rehearse `doctor` and `bootstrap`."),
-    ] = False,
-    vip: Annotated[
-        bool,
-        typer.Option("--vip", help="Give the cluster a virtual IP that this machine reaches. Needs --network netns."),
-    ] = False,
+    nodes: Nodes = None,
+    witnesses: Witnesses = 0,
+    non_voters: NonVoters = 0,
+    zones: Zones = None,
+    engine: WhichEngine = None,
+    network: WhichNetwork = Network.LOOPBACK,
+    driver: WhichDriver = Driver.LOCAL,
+    settings: Settings = None,
+    mysql_options: MySQLOptions = None,
+    no_bootstrap: NoBootstrap = False,
+    vip: WithVIP = False,
     base_image: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Start a test cluster in DIR and wait until it is healthy.
@@ -116,15 +137,9 @@ def up(
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
     from raftctl.sandbox.dba_files import read_argument
-    from raftctl.sandbox.layout import BASE_IMAGE, Shape, of_backups, with_absolute_paths
+    from raftctl.sandbox.layout import Shape, of_backups, with_absolute_paths
     from raftctl.sandbox.up import bring_up
 
-    if driver is Driver.DOCKER and network is Network.NETNS:
-        raise UsageError(
-            "--network netns works only with --driver local", hint="omit it: containers have their own network"
-        )
-    if driver is Driver.LOCAL and base_image is not None:
-        raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
     values = with_absolute_paths(parse_settings(settings or ()))
     backup = {key: values.pop(key) for key in of_backups(values)}
     shape = Shape(
@@ -132,10 +147,12 @@ def up(
         witnesses=witnesses,
         namespaces=network is Network.NETNS,
         settings=values | ({} if engine is None else {"engine": engine.value}),
-        image=(base_image or BASE_IMAGE) if driver is Driver.DOCKER else "",
+        image=_image(driver, network, base_image),
         mysql_options=tuple(read_argument(argument, _warn) for argument in mysql_options or ()),
         bootstrap=not no_bootstrap,
         vip=vip,
+        non_voters=non_voters,
+        zones=() if zones is None else tuple(zone.strip() for zone in zones.split(",")),
     )
     given = None if nodes is None and shape == Shape() else shape
     warnings: list[str] = []
@@ -145,6 +162,23 @@ def up(
         )
     for warning in warnings:
         _warn(warning)
+    _report(sandbox, _after_up(sandbox), options)
+
+
+def _image(driver: Driver, network: Network, base_image: str | None) -> str:
+    """Return the base image of the hosts, "" unless they are containers. Refuses the flags of the other driver."""
+    from raftctl.sandbox.layout import BASE_IMAGE
+
+    if driver is Driver.DOCKER and network is Network.NETNS:
+        raise UsageError(
+            "--network netns works only with --driver local", hint="omit it: containers have their own network"
+        )
+    if driver is Driver.LOCAL and base_image is not None:
+        raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
+    return (base_image or BASE_IMAGE) if driver is Driver.DOCKER else ""
+
+
+def _after_up(sandbox: AnySandbox) -> list[str]:
     inventory = shlex.quote(str(sandbox.inventory))
     text = f"the cluster is healthy: {', '.join(sandbox.layout.names)}. Try: raftctl -i {inventory} status"
     lines = [text] if sandbox.has_cluster() else _before_bootstrap(sandbox)
@@ -152,7 +186,7 @@ def up(
         lines.append(f"the VIP in its inventory is {address}")
     if sandbox.layout.mysql_options:
         lines.insert(0, f"your options, with the sandbox's changes marked: {sandbox.directory}/NAME/dba-*.cnf")
-    _report(sandbox, lines, options)
+    return lines
 
 
 def _warn(text: str) -> None:
@@ -185,6 +219,8 @@ def add(
     options: Options,
     directory: Directory,
     witness: Annotated[bool, typer.Option("--witness", help="Start a host that only votes, without MySQL.")] = False,
+    non_voter: Annotated[bool, typer.Option("--non-voter", help="Start a read replica that does not vote.")] = False,
+    zone: Annotated[str, typer.Option("--zone", metavar="ZONE", help="The zone of the host.", show_default=False)] = "",
 ) -> None:
     """Start another host and write it into the inventory.
 
@@ -196,7 +232,7 @@ def add(
 
     sandbox = _open(directory)
     with exclusive(sandbox.directory), shown() as progress:
-        name = sandbox.add(witness=witness, progress=progress)
+        name = sandbox.add(witness=witness, vote=not non_voter, zone=zone, progress=progress)
     text = f"{name} is up; `raftctl -i {shlex.quote(str(sandbox.inventory))} member add {name}` adds it to the cluster"
     _report(sandbox, [text] if sandbox.has_cluster() else [f"{name} is up", *_before_bootstrap(sandbox)], options)
 
@@ -215,13 +251,45 @@ def down(
     Example: raftctl sandbox down /tmp/s
     """
     from raftctl.sandbox.cluster import exclusive
+    from raftctl.sandbox.zones import learn_zones
 
     sandbox = _open(directory)
     with exclusive(sandbox.directory):
         if purge:
             sandbox.down(purge=True)
         else:
+            learn_zones(sandbox)  # for `start --zone`
             sandbox.shut_down()
+
+
+class _Victims:
+    """The hosts that NAME or --zone selects, and the part of them. With --zone, PART stands in the place of NAME."""
+
+    def __init__(self, directory: Path, name: str | None, part: Part, zone: str | None) -> None:
+        from raftctl.sandbox.zones import hosts_in
+
+        if zone is not None and part is Part.HOST and name in list(Part):
+            name, part = None, Part(str(name))
+        if (name is None) == (zone is None):
+            raise UsageError("name either a member or a zone", hint="for example db1, or --zone a")
+        self.sandbox, self.target = _open(directory), part.target
+        self.names = [str(name)] if zone is None else hosts_in(self.sandbox, zone)[0]
+        self.is_whole_zone = zone is not None and part is Part.HOST
+        if part not in (Part.HOST, Part.CONTROLLER):
+            self._keep(lambda one: not self.sandbox.layout.member(one).witness)
+
+    def _keep(self, is_affected: Callable[[str], bool]) -> None:
+        """If none is affected, all stay: the fault then says what is wrong."""
+        self.names = [name for name in self.names if is_affected(name)] or self.names
+
+    def each(self, fault: Callable[[str, Target], None], *, also_if_down: bool = False) -> None:
+        from raftctl.client.waiting import on_all
+
+        self._keep(lambda name: also_if_down or self.sandbox.host(name).is_on())
+        if len(self.names) == 1:  # without a thread, Ctrl-C ends a long wait
+            fault(self.names[0], self.target)
+        else:
+            on_all(lambda name: fault(name, self.target), self.names)
 
 
 @app.command("kill")
@@ -229,8 +297,9 @@ def down(
 def kill(
     _: Options,
     directory: Directory,
-    name: Member,
+    name: Member = None,
     part: WhichPart = Part.HOST,
+    zone: Zone = None,
     no_restart: Annotated[bool, typer.Option("--no-restart", help="Keep the killed process down.")] = False,
 ) -> None:
     """Kill a host or one of its processes with SIGKILL.
@@ -240,55 +309,71 @@ def kill(
 
     Example: raftctl sandbox kill /tmp/s db1 mysqld
     """
-    _open(directory).kill(name, part.target, restart=not no_restart)
+    victims = _Victims(directory, name, part, zone)
+    if victims.is_whole_zone:
+        victims.sandbox.power_off(victims.names)
+    else:
+        victims.each(partial(victims.sandbox.kill, restart=not no_restart))
 
 
 @app.command("stop")
 @with_options
-def stop(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+def stop(_: Options, directory: Directory, name: Member = None, part: WhichPart = Part.HOST, zone: Zone = None) -> None:
     """Stop a host or one of its processes cleanly.
 
     If the host is the primary, another member takes over first. To start it again, use `sandbox start`.
 
     Example: raftctl sandbox stop /tmp/s db1"""
-    _open(directory).stop(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    victims.each(victims.sandbox.stop)
 
 
 @app.command("freeze")
 @with_options
-def freeze(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+def freeze(
+    _: Options, directory: Directory, name: Member = None, part: WhichPart = Part.HOST, zone: Zone = None
+) -> None:
     """Freeze a host or one of its processes (SIGSTOP).
 
     Its connections stay open, but it does not answer.
 
     Example: raftctl sandbox freeze /tmp/s db2 mysqld
     """
-    _open(directory).freeze(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    if victims.is_whole_zone:
+        victims.sandbox.freeze_hosts(victims.names)
+    victims.each(victims.sandbox.freeze)
 
 
 @app.command("thaw")
 @with_options
-def thaw(_: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST) -> None:
+def thaw(_: Options, directory: Directory, name: Member = None, part: WhichPart = Part.HOST, zone: Zone = None) -> None:
     """Let a frozen host or process continue (SIGCONT).
 
     Example: raftctl sandbox thaw /tmp/s db2 mysqld
     """
-    _open(directory).thaw(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    victims.each(victims.sandbox.thaw)
 
 
 @app.command("start")
 @with_options
 def start(
-    _: Options, directory: Directory, name: Member, part: WhichPart = Part.HOST, ungated: Ungated = False
+    _: Options,
+    directory: Directory,
+    name: Member = None,
+    part: WhichPart = Part.HOST,
+    zone: Zone = None,
+    ungated: Ungated = False,
 ) -> None:
     """Start a host or process again after `kill` or `stop`.
 
     Example: raftctl sandbox start /tmp/s db1
     """
-    sandbox = _open(directory)
-    if ungated:
-        open_gate(sandbox.inventory, name)
-    sandbox.start(name, part.target)
+    victims = _Victims(directory, name, part, zone)
+    for one in victims.names if ungated else ():
+        open_gate(victims.sandbox.inventory, one)
+    victims.each(victims.sandbox.start, also_if_down=victims.is_whole_zone)
 
 
 @app.command("partition")
@@ -297,8 +382,13 @@ def partition(
     _: Options,
     directory: Directory,
     sides: Annotated[
-        list[str], typer.Argument(metavar="A,B...", help="The members on one side of the partition, with commas.")
-    ],
+        list[str] | None,
+        typer.Argument(metavar="A,B...", help="The members on one side of the partition, with commas."),
+    ] = None,
+    zones: Annotated[
+        list[str] | None,
+        typer.Option("--zone", metavar="ZONE", help="The zone on one side, or several with commas. Can be repeated."),
+    ] = None,
     one_way: Annotated[
         bool, typer.Option("--one-way", help="Drop only packets from the first side to the second.")
     ] = False,
@@ -308,8 +398,17 @@ def partition(
     Each argument lists the members of one side. All remaining members are one more side.
     Earlier partitions stay. The sandbox must use --network netns or --driver docker.
 
+    `--zone a` cuts that zone off; its members still reach each other. With --one-way, only what it sends is lost.
+    With `--zone b,c --zone a --one-way`, only what it should receive is lost.
+
     Example: raftctl sandbox partition /tmp/s db1 db2,db3"""
-    _open(directory).partition([side.split(",") for side in sides], one_way=one_way)
+    from raftctl.sandbox.zones import hosts_in
+
+    if bool(sides) == bool(zones):
+        raise UsageError("name either members or zones", hint="for example db1,db2, or --zone a")
+    sandbox = _open(directory)
+    members = hosts_in(sandbox, *zones) if zones else [side.split(",") for side in sides or ()]
+    sandbox.partition(members, one_way=one_way)
 
 
 @app.command("heal")
