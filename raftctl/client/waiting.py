@@ -10,6 +10,7 @@ from raftctl.client.api import ApiClient
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import RaftctlError
+from raftctl.planner.zone_settings import why_not_in_force
 from raftctl.waiting import Deadline
 
 T = TypeVar("T")
@@ -66,6 +67,26 @@ def not_yet_synced(before: ClusterState, answers: Mapping[str, MemberFacts | str
     state = max((facts.state for facts in changed.values()), key=lambda one: one.version, default=before)
     synced = {name for name, facts in changed.items() if (seen := facts.report.observation) and seen.relay_log_synced}
     return sorted(set(state.acknowledgers) - synced) if state.source_acks else []
+
+
+def wait_for_durability(api: ApiClient, before: ClusterState, *, timeout: float) -> str:
+    """After a change of `durability` or of a zone, wait until the right replicas acknowledge.
+
+    Return "" then, or what is still missing after `timeout` seconds. States older than `before` do not count."""
+    members = {name: before.members[name] for name in before.voting_members}
+    for _ in Deadline(timeout).tries():
+        answers = api.fetch_all(members, "/v1/member", CALL_SECONDS, MemberFacts)
+        heard = {name: facts for name, facts in answers.items() if isinstance(facts, MemberFacts)}
+        states = [facts.state for facts in heard.values() if _position(facts.state) >= _position(before)]
+        reports = {name: facts.report for name, facts in heard.items()}
+        missing = why_not_in_force(max(states, key=_position), reports) if states else "no controller confirms it"
+        if not missing:
+            break
+    return missing
+
+
+def _position(state: ClusterState) -> tuple[int, int, int]:
+    return state.incarnation, state.settings_number, state.version
 
 
 def wait_until_synced(api: ApiClient, before: ClusterState, *, timeout: float) -> list[str]:

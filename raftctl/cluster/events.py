@@ -71,6 +71,7 @@ class Event(enum.StrEnum):
     REJOINED = "rejoined", Severity.INFO
     HOOK = "hook", Severity.INFO
     HELD_BACK = "held-back", Severity.WARNING
+    ZONE_PREFERRED = "zone-preferred", Severity.INFO
     FAILSAFE = "failsafe", Severity.WARNING
     FENCED = "fenced", Severity.WARNING
     FENCING_FAILED = "fencing-failed", Severity.CRITICAL

@@ -18,6 +18,7 @@ from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal, drained, not_automatic
 from raftctl.planner.rehearsal import failures_in
+from raftctl.planner.switch_back import switch_back
 from raftctl.planner.view import ClusterView
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
@@ -40,6 +41,8 @@ def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> V
     if state.phase is Phase.STEADY and state.primary in state.drains and _was_aborted(state):
         text = f"{state.primary} is drained, but the switchover from it was aborted: run `raftctl switchover`"
         return Verdict(refusals=(*refusals, Refusal(Reason.DRAINED, text, state.primary)), reshape=reshape)
+    if not (refusals or reshape) and isinstance(back := switch_back(state, view, rules), BeginSwitchover):
+        return Verdict(back)
     return Verdict(_relieve_drained(state, view, rules), refusals=refusals, reshape=reshape)
 
 

@@ -13,6 +13,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.high_water import has_promoted_since
 from raftctl.planner.local.stalls import Stopwatch
+from raftctl.planner.switch_back import is_well
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
 
 RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
@@ -23,7 +24,7 @@ class _Kept:
 
     def __init__(self, report: MemberReport, now: float) -> None:
         self.report = self.first = report
-        self.at = self.heard_since = self.fenced_since = now
+        self.at = self.heard_since = self.fenced_since = self.steady_since = now
         self.marked, self.marked_at = report, now  # becomes `earlier` when it is CAUGHT_UP_SECONDS old
         self.earlier: MemberReport | None = None
         self.executed: deque[tuple[float, GTIDSet]] = deque()  # about one a second, the oldest first
@@ -50,6 +51,8 @@ class _Kept:
             self.started = now
         elif now - self.started >= deadline:
             self.brief_lives = 0
+        if state.settings.failover_prefer_zone and is_well(state, report) != is_well(state, last):
+            self.steady_since = now
         self._note_primary(report, state, now)
         self.report, self.at = report, now
 
@@ -170,6 +173,7 @@ class ReportBook:
                     committed=kept.committed,
                     committed_in=kept.committed_in,
                     closed_seconds=kept.closed.seconds(kept.at),
+                    steady_seconds=kept.at - max(kept.steady_since, kept.heard_since, kept.started),
                 )
                 for name, kept in self._kept.items()
             },

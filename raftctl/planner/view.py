@@ -37,7 +37,8 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet.
     `executed_long_ago`: what its mysqld had executed at least BEHIND_SECONDS ago.
     `committed`: the most that it has committed as the primary, in the incarnation and epoch `committed_in`.
-    `closed_seconds`: how long it has been a primary that neither accepts writes nor finishes a transaction."""
+    `closed_seconds`: how long it has been a primary that neither accepts writes nor finishes a transaction.
+    `steady_seconds`: how long it has been well, or unwell, without a silence or a restart (`switch_back.is_well`)."""
 
     report: MemberReport
     age: float
@@ -53,6 +54,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     committed: GTIDSet = GTIDSet()
     committed_in: tuple[int, int] = (0, 0)
     closed_seconds: float = 0.0
+    steady_seconds: float = 0.0
 
 
 def proof(report: MemberReport) -> tuple[object, ...]:

@@ -7,7 +7,7 @@ import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -28,8 +28,11 @@ app = App(help="Show and change the settings of the running cluster.\n\nExample:
 
 DECISION_SECONDS = 10.0
 SYNC_SECONDS = 30.0  # for the replicas to follow `acknowledge_from: disk`
+ZONE_SECONDS = 60.0  # for the right replicas to acknowledge after a change to or from `durability: zone`
 MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
+_REMOVABLE = ("vip.address=", "vip.interface=", "failover.prefer_zone=")
 UNCHANGED = "nothing to do: the cluster already uses these settings"
+_EARLIER_RELEASES = {"1.0.0": 2, "1.1.0": 3}  # with the highest cluster version that each knows
 
 Changes = Annotated[
     list[str],
@@ -47,6 +50,7 @@ def show(options: Options) -> None:
     from raftctl.client.lookup import OwnCluster
     from raftctl.inventory.group_settings import with_kept
     from raftctl.inventory.load import as_written
+    from raftctl.planner.switch_back import is_away, is_overruled
 
     cluster = open_cluster(options)
     state = _state(cluster, options)
@@ -59,6 +63,8 @@ def show(options: Options) -> None:
         differs = [name for name in running if running[name] != listed[name]]
         number = state.settings_number
         value = {"number": number, "settings": running, "inventory": listed, "differs": differs, "live": live}
+        if state.settings.failover_prefer_zone:
+            value["switches_back"] = not is_overruled(state)
         emit(value, options.output)
         return
     rows = [
@@ -76,6 +82,8 @@ def show(options: Options) -> None:
         values = {name: _on_members(name, live) for name in names}
         shown = [[Cell("" if i else name), Cell(text)] for name in names for i, text in enumerate(values[name])]
         screen.print(table([Column("GROUP_REPLICATION_..."), Column("IN MYSQLD", wraps=True)], shown, screen.width))
+    if is_away(state):
+        line(_way_back(state))
     line(f"number of changes since the cluster was bootstrapped: {state.settings_number}")
 
 
@@ -85,20 +93,25 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     """Change settings of the running cluster.
 
     Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
-    raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface. With `engine: group` also:
-    group.single_primary_mode, group.member_expel_timeout, group.unreachable_majority_timeout, group.exit_state_action,
-    group.consistency. The inventory file does not change: write the new values into it yourself.
+    failover.prefer_zone, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface. With
+    `engine: group` also: group.single_primary_mode, group.member_expel_timeout, group.unreachable_majority_timeout,
+    group.exit_state_action, group.consistency. The inventory file does not change: write the new values into it
+    yourself.
+
+    A change to or from durability=zone returns when it is in force. durability_policy follows its default then, unless
+    you have chosen one. failover.prefer_zone=none removes the preference. Setting the same zone again brings the
+    primary back after your own switchover out of it.
 
     vip.address=none removes the virtual IP. A new one is first checked on the hosts, through SSH.
 
-    If a change raises the cluster version, the plan says so: you cannot roll back to raftctl 1.0.0 afterwards.
+    If a change raises the cluster version, the plan says so: you cannot roll back to an earlier raftctl afterwards.
 
     Example: raftctl config set durability=all failover.cooldown=30s
     """
-    if empty := [text for text in changes if text.strip() in ("vip.address=", "vip.interface=")]:
+    if empty := [text for text in changes if text.strip() in _REMOVABLE]:
         raise UsageError(f"{empty[0]} has no value", hint=f"to remove the setting, write {empty[0].strip()}none")
     asked = parse_settings(changes)
-    _change(options, lambda _state: _parsed(asked), dry_run=dry_run, yes=yes, confirms="acknowledge_from" in asked)
+    _change(options, lambda _state: _parsed(asked), dry_run=dry_run, yes=yes, named=asked)
 
 
 @app.command("undo")
@@ -137,6 +150,8 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
         found = parse_yaml(_in_editor(text.encode()), name="the edited text")
         if not isinstance(found, dict):
             raise UsageError("the edited text contains no settings", hint="keep the form `name: value` on each line")
+        if found.get("durability_policy") == state.settings.durability_policy:
+            del found["durability_policy"]  # an untouched line names no policy
         return found
 
     _change(options, edited, dry_run=dry_run, yes=yes)
@@ -159,24 +174,24 @@ def _in_editor(text: bytes) -> bytes:
         return Path(file.name).read_bytes()  # an editor may have replaced the file
 
 
-def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms: bool = False) -> None:
-    """`confirms`: look whether the replicas follow `acknowledge_from: disk`, also if it was set earlier."""
+def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: Collection[str] = ()) -> None:
+    """`named`: the settings to put in force, also if they have these values already."""
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import require_operator
     from raftctl.client.waiting import wait_until_synced
     from raftctl.cluster.request_bodies import SettingsRequest
     from raftctl.cluster.state import FIRST_CLUSTER_VERSION
     from raftctl.cluster.timers import version_for
-    from raftctl.inventory.load import as_written, changed_settings
+    from raftctl.inventory.load import as_written
 
     cluster = open_cluster(options)
     require_operator(cluster.inventory)
     now = cluster.require_quorum(options.timeout)
     state = _state(cluster, options)
-    settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, wanted(state))
-    _check_timers(state, settings)
+    settings, notes = _new_settings(cluster, state, wanted(state))
     after = as_written(settings, state.engine)
     plan = _differences(as_written(state.settings, state.engine), after) + _consequences(now, state, settings)
+    plan += notes + _about_preference(state, settings, is_named="failover.prefer_zone" in named)
     old = state.settings
     moves_vip = (old.vip_address, old.vip_interface) != (settings.vip_address, settings.vip_interface)
     if moves_vip:
@@ -191,13 +206,18 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms
     if plan:
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
+        if "failover.prefer_zone" in named and settings != old:
+            prefer_again(cluster, options)
+    missing = _wait_for_zones(cluster, state, settings, options, is_named="durability" in named)
     late = []
-    may_lag = confirms and state.cluster_version > FIRST_CLUSTER_VERSION  # the first version has only `disk`
+    may_lag = "acknowledge_from" in named and state.cluster_version > FIRST_CLUSTER_VERSION  # that has only `disk`
     if settings.acknowledge_from == "disk" and (may_lag or state.settings.acknowledge_from == "memory"):
         late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
     version = max(state.cluster_version, version_for(state, settings))
     value = {"changed": bool(plan), "settings": after, "cluster_version": version, "not_yet_synced": late}
-    result(plan or [UNCHANGED], value, options.output)
+    result(plan or [UNCHANGED], value | ({"waits_for": missing} if missing else {}), options.output)
+    if missing:
+        warn(f"durability is {settings.durability}, but not yet in force: {missing}. See `raftctl status`")
     if late:
         text = f"the setting is changed, but {', '.join(late)} may still acknowledge from memory: see `raftctl status`"
         warn(text)
@@ -205,11 +225,87 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, confirms
         config_vip.wait_until_held(cluster, settings.vip_address, options.timeout)
 
 
+def _new_settings(cluster: Cluster, state: ClusterState, changes: Mapping[str, Any]) -> tuple[Settings, list[str]]:
+    """Return the settings after `changes`, and what the plan says about durability. Raises RaftctlError."""
+    from msgspec.structs import replace
+
+    from raftctl.cluster.durability import describe
+    from raftctl.inventory.load import changed_settings
+    from raftctl.planner.zone_settings import policy_for, refuse_zones, turns_zone
+
+    settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, changes)
+    _check_timers(state, settings)
+    for refusal in refuse_zones(state, settings):
+        raise RefusedError(refusal.text, reason=refusal.reason.value, hint=refusal.hint)
+    if not turns_zone(state, settings.durability):
+        return settings, []
+    policy, notes = policy_for(state, settings.durability), []
+    if policy != settings.durability_policy and not ("durability_policy" in changes or cluster.inventory.names_policy):
+        notes = [
+            f"durability_policy follows its default. To keep it, add durability_policy={settings.durability_policy}"
+        ]
+        settings = replace(settings, durability_policy=policy)
+    meaning = f"{describe(settings, state.lasting_data_members)} (durability_policy: {settings.durability_policy})"
+    return settings, [*notes, meaning]
+
+
+def _wait_for_zones(
+    cluster: Cluster, state: ClusterState, wanted: Settings, options: Options, *, is_named: bool
+) -> str:
+    """Return what a change to or from `durability: zone` still waits for at the timeout."""
+    from msgspec.structs import replace
+
+    from raftctl.client.waiting import wait_for_durability
+    from raftctl.cluster.zones import is_zoned
+    from raftctl.planner.zone_settings import turns_zone
+
+    if not turns_zone(state, wanted.durability) and not (is_named and (is_zoned(state) or state.passive)):
+        return ""
+    changed = replace(state, settings_number=state.settings_number + (wanted != state.settings))
+    return wait_for_durability(cluster.api, changed, timeout=options.timeout or ZONE_SECONDS)
+
+
+def _about_preference(state: ClusterState, wanted: Settings, *, is_named: bool) -> list[str]:
+    from msgspec.structs import replace
+
+    from raftctl.planner.switch_back import is_away, renewal
+
+    is_new = wanted.failover_prefer_zone != state.settings.failover_prefer_zone or (is_named and renewal(state, by=""))
+    after = replace(state, settings=wanted, history=())
+    return [_way_back(after)] if is_new and is_away(after) else []
+
+
+def _way_back(state: ClusterState) -> str:
+    from raftctl.planner.switch_back import wait_seconds, why_off
+
+    then = why_off(state) or f"raftctl switches over once that zone has been well for {wait_seconds(state):g} s"
+    return f"the primary {state.last_primary} is outside zone {state.settings.failover_prefer_zone}: {then}"
+
+
+def switches_back(cluster: Cluster, options: Options) -> bool:
+    """Whether a zone is preferred, and no person has overruled that."""
+    from raftctl.planner.switch_back import is_overruled
+
+    state = _state(cluster, options)
+    return bool(state.settings.failover_prefer_zone) and not is_overruled(state)
+
+
+def prefer_again(cluster: Cluster, options: Options) -> None:
+    """Let the primary return to the preferred zone. The leader takes unchanged settings as that request."""
+    from raftctl.client.cluster import requester
+    from raftctl.cluster.request_bodies import SettingsRequest
+    from raftctl.cluster.timers import asked_for
+    from raftctl.planner.switch_back import renewal
+
+    if renewal(state := _state(cluster, options), by=""):
+        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=asked_for(state))
+        cluster.post(cluster.status(options.timeout), "/v1/settings", body, options.timeout or DECISION_SECONDS)
+
+
 def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
     """Return what the operator must know before the change. Raises RefusedError, also in a dry run."""
     from raftctl.cluster.durability import describe_storage
     from raftctl.cluster.timers import version_for
-    from raftctl.cluster.versions import FIRST_RELEASE
 
     is_new = wanted.acknowledge_from != state.settings.acknowledge_from
     lines = [describe_storage(wanted)] if is_new and wanted.durability != "async" else []
@@ -218,12 +314,14 @@ def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> 
     if is_new and wanted.durability == "async":
         text = "acknowledge_from has no effect with `durability: async`: no replica acknowledges"
         raise RefusedError(text, reason="invalid-settings", hint="set it together with another durability")
-    # As the leader, that release would drop a setting that it does not know, and report success.
-    if old := [row.name for row in now.members if row.raftctl_version == FIRST_RELEASE]:
-        text = f"this change needs cluster version {version}, but raftctl {FIRST_RELEASE} runs on {', '.join(old)}"
-        raise RefusedError(text, reason="needs-upgrade", hint="upgrade all members with `raftctl bootstrap`")
+    # As the leader, an earlier release would drop a setting that it does not know, and report success.
+    too_old = [release for release, knows in _EARLIER_RELEASES.items() if knows < version]
+    for release in too_old:
+        if old := [row.name for row in now.members if row.raftctl_version == release]:
+            text = f"this change needs cluster version {version}, but raftctl {release} runs on {', '.join(old)}"
+            raise RefusedError(text, reason="needs-upgrade", hint="upgrade all members with `raftctl bootstrap`")
     rise = f"cluster version: {state.cluster_version} -> {version}"
-    return [*lines, f"{rise}. This ends the way back to raftctl {FIRST_RELEASE}; `config undo` does not restore it"]
+    return [*lines, f"{rise}. This ends the way back to raftctl {too_old[-1]}; `config undo` does not restore it"]
 
 
 def _check_timers(state: ClusterState, wanted: Settings) -> None:

@@ -16,7 +16,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import FaultTolerance, MemberReport
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Phase, Settings
-from raftctl.cluster.timers import version_for, with_times
+from raftctl.cluster.timers import asked_for, version_for, with_times
 from raftctl.cluster.zones import is_too_near
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -41,8 +41,10 @@ from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, raise_version
+from raftctl.planner.switch_back import planned_stop, renewal, switch_back
 from raftctl.planner.timers import next_step, refuse_change
 from raftctl.planner.view import ClusterView
+from raftctl.planner.zone_settings import refuse_zones
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 
 logger = logging.getLogger(__name__)
@@ -89,6 +91,7 @@ class Leader:
         self.refusals: tuple[Refusal, ...] = ()
         self._tolerance: tuple[ClusterState, float, FaultTolerance | None] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
+        self._why_away = ""
         self._readmissions = ReadmissionBackoff()
         log.listen(self._state_changed)
 
@@ -221,6 +224,7 @@ class Leader:
             resting = self._readmissions.resting(state.epoch, self._clock())
             verdict = rules_for(state.engine).decide(state, msgspec.structs.replace(view, resting=tuple(resting)))
             await self._record_refusals((*verdict.refusals, *(_rests(m, n) for m, n in resting.items())))
+            self._log_why_away(state, view)
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
             if command := verdict.command or self._log.expired():
@@ -232,6 +236,13 @@ class Leader:
         except (NotLeader, ProposalLost, TimeoutError) as error:
             # The next round decides again, here or on another leader.
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
+
+    def _log_why_away(self, state: ClusterState, view: ClusterView) -> None:
+        why = switch_back(state, view, rules_for(state.engine).membership_rules)
+        if isinstance(why, str) and why != self._why_away:
+            self._why_away = why
+            if why:
+                logger.info("the primary stays outside the preferred zone: %s", why)
 
     async def _propose(self, command: AnyCommand) -> None:
         state, now = self._log.state, self._clock()
@@ -282,7 +293,7 @@ class Leader:
                 await self._catch_up()
                 if self._log.state.primary not in ("", member):
                     return refused([Refusal(Reason.NOT_PRIMARY, f"{member} is not the primary", member)])
-                return await self._follow(plan_stop(self._log.state, self.view(), f"planned stop of {member}"))
+                return await self._follow(plan_stop(self._log.state, self.view(), planned_stop(member)))
 
     async def carry_out(self, request: PlannedRequest, *, dry_run: bool = False) -> OperationResult:
         """Carry out an operator's request. Raises NotLeader, ProposalLost, TimeoutError."""
@@ -339,9 +350,11 @@ async def commit(log: ClusterLog, command: AnyCommand, view: Callable[[], Cluste
     Raises NotLeader, ProposalLost and TimeoutError."""
     state, version = log.state, command.needs_version
     if isinstance(command, ChangeSettings):
-        if refusals := refuse_change(state, command.settings):
+        if refusals := refuse_change(state, command.settings) or refuse_zones(state, command.settings):
             return refused(refusals)
         version = version_for(state, command.settings)
+        if (command.replaces, command.settings) == (state.settings_number, asked_for(state)):
+            command = renewal(state, by=command.by) or command
     if version > state.cluster_version and not isinstance(command, InitCluster):
         # The version never falls, so it must not rise for a change that fails anyway.
         if rejection := apply(msgspec.structs.replace(state, cluster_version=version), command, 0)[1].rejection:

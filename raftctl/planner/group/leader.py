@@ -30,6 +30,7 @@ from raftctl.cluster.group import founds_alone, lacks_members, members_needed, n
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import rank
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.requests import request_switchover
 from raftctl.planner.group.views import (
@@ -291,7 +292,7 @@ def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, Mem
         m: (m != state.target, m == failed, len(failures_in(state, view, m)), m in state.drains, m in behind)
         for m in able
     }
-    return min(able, key=lambda m: (avoided[m], -state.members[m].priority, m))
+    return min(able, key=lambda m: (avoided[m], rank(state, m), m))
 
 
 def _foreign_gtids(report: MemberReport) -> GTIDSet:

@@ -9,6 +9,7 @@ from typing import Final
 from raftctl.cluster.authorities import are_verifiable
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import rank
 
 AUTHORITIES: Final = "raftctl-all-members.pem"  # the CA file with which a member verifies the other members
 WEIGHT: Final = 50  # MySQL's default
@@ -16,9 +17,14 @@ WEIGHT_MAX: Final = 100
 
 
 def member_weight(state: ClusterState, name: str) -> int:
-    """Return the member's weight: MySQL elects the member with the highest one."""
+    """Return the member's weight: MySQL elects the member with the highest one.
+
+    Where zones make a difference between the primary's successors, the weight is the place in `zones.rank`."""
     if name in state.drains:
         return 0
+    ranks = {m: rank(state, m) for m in state.data_members}
+    if len({(outside, far) for m, (outside, _, far) in ranks.items() if m != state.last_primary}) > 1:
+        return WEIGHT + sum(other > rank(state, name) for other in set(ranks.values()))
     return min(max(WEIGHT + state.members[name].priority, 1 if state.drains else 0), WEIGHT_MAX)
 
 

@@ -1,0 +1,183 @@
+"""Bring the primary back to `failover.prefer_zone`.
+
+Nothing is broken while it is elsewhere, and each switchover interrupts the clients. So whatever is in doubt is a reason
+to wait, and no such reason is a problem in `status`. What must outlast a leader is read from the history."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from raftctl.backoff import doubled
+from raftctl.cluster.commands import BeginSwitchover, Record
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, HistoryEntry, Phase, Settings
+from raftctl.cluster.zones import rank
+from raftctl.planner.membership import Membership
+from raftctl.planner.rehearsal import failures_in
+from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
+
+WELL_SECONDS_MIN: Final = 10.0
+WELL_SECONDS_MAX: Final = 6 * 3600.0  # the wait doubles up to this
+FORGIVEN_SECONDS: Final = 86_400.0  # a primary that has stayed in the zone for this long makes up for earlier attempts
+BROKEN_WAITS: Final = 10  # a member that is unwell for this many of the shortest waits is not merely restarting
+
+_NEW_PRIMARY: Final = (Event.PROMOTE, Event.GROUP_ELECTED, Event.FORCE_MEMBERS)
+
+
+def switch_back(state: ClusterState, view: ClusterView, rules: Membership) -> BeginSwitchover | str:
+    """Return the switchover if it is due, else why not: "" if the primary is where it should be."""
+    if state.phase is not Phase.STEADY or not is_away(state):
+        return ""
+    if why := why_off(state):
+        return why
+    if state.joining or state.leaving or state.retiring or state.rebuilds:
+        return "members are being changed"
+    zone, wait = state.settings.failover_prefer_zone, wait_seconds(state)
+    if view.version_seconds < wait:
+        return f"the cluster must be unchanged for {wait:g} s"
+    reasons = []
+    for name in sorted((m for m in state.data_members if _is_inside(state, m)), key=lambda m: rank(state, m)):
+        if why := _why_doubtful(state, view, name, wait) or _why_restless(state, view, name):
+            reasons.append(why)
+        elif isinstance(decided := rules.request_switchover(state, view, target=name, by="raftctl"), list):
+            reasons += [f"a switchover to {name} is refused ({refusal.reason})" for refusal in decided]
+        else:
+            return msgspec.structs.replace(decided, why=f"the preferred zone {zone} has been well for {wait:g} s")
+    return "; ".join(dict.fromkeys(reasons)) or f"zone {zone} has no data member"
+
+
+def is_away(state: ClusterState) -> bool:
+    return bool(state.settings.failover_prefer_zone) and not _is_inside(state, state.last_primary)
+
+
+def why_off(state: ClusterState) -> str:
+    """Return why the primary does not return however well the zone is, "" if it may."""
+    if is_overruled(state):
+        return "a person has put the primary elsewhere. To bring it back, set failover.prefer_zone again"
+    return "" if state.is_failover_automatic else "automatic failover is paused or off"
+
+
+def _is_inside(state: ClusterState, name: str) -> bool:
+    zone = state.settings.failover_prefer_zone
+    return bool(zone) and name in state.members and state.members[name].zone == zone
+
+
+# --- what the members report --------------------------------------------------------------------------
+
+
+def is_well(state: ClusterState, report: MemberReport) -> bool:
+    """Whether the member works. Lag counts only in the preferred zone."""
+    mysql, seen = report.mysql, report.observation
+    if mysql is None:
+        return True
+    if seen is None or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA) or mysql.disk_stalled:
+        return False
+    lags = _is_inside(state, report.member) and (seen.apply_lag_seconds or 0.0) > LAG_SECONDS_MAX
+    return not (lags or report.errant or report.damage or report.unfit or report.forgot)
+
+
+def _why_doubtful(state: ClusterState, view: ClusterView, name: str, wait: float) -> str:
+    report, seen = view.up(state, name), view.observation(state, name)
+    if report is None or seen is None or not is_well(state, report) or view.members[name].steady_seconds < wait:
+        return f"{name} must be well for {wait:g} s"
+    earlier = view.members[state.primary].earlier if state.primary in view.members else None
+    source = earlier.observation if earlier else None
+    if source is None or not source.gtid_executed <= seen.holds:
+        return f"{name} has not caught up"
+    if seen.version.partition("-")[0] != source.version.partition("-")[0]:
+        return f"{name} and {state.primary} run different versions of MySQL, as during an upgrade"
+    if unheard := [m for m in report.unheard or () if m in state.voting_members and view.report(state, m)]:
+        return f"{name} does not hear {', '.join(unheard)}"
+    if seen.donates or source.donates:
+        return "a CLONE is running"
+    return next(iter(failures_in(state, view, name).values()), "") or report.fitness.missing_rows
+
+
+def _why_restless(state: ClusterState, view: ClusterView, target: str) -> str:
+    """Name a member that looks like the middle of a rolling restart or upgrade, or of the zone's return."""
+    wait = shortest_wait(state.settings)
+    # Among many members without a vote, one may always be in trouble.
+    is_patient = view.members[target].steady_seconds < BROKEN_WAITS * wait
+    for name in state.members if is_patient else state.voting_members:
+        if report := view.report(state, name):
+            seconds, is_awaited = view.members[name].steady_seconds, not is_well(state, report)
+        else:
+            seconds, is_awaited = view.silence_seconds(name), False
+        if name not in state.drains and seconds < (BROKEN_WAITS * wait if is_awaited else wait):
+            return f"{name} has just restarted or failed"
+    return ""
+
+
+# --- what the history says ----------------------------------------------------------------------------
+
+
+def shortest_wait(settings: Settings) -> float:
+    return max(settings.failover_cooldown, WELL_SECONDS_MIN)
+
+
+def wait_seconds(state: ClusterState) -> float:
+    """Return how long the zone must be well: twice as long after each switch back that failed or did not last.
+
+    The entries' wall-clock times can only put the wait back to the shortest one."""
+    attempts, began_ms = 0, 0
+    for entry in state.history:
+        has_lasted = _is_inside(state, entry.before) and entry.at_ms - began_ms >= 1000 * FORGIVEN_SECONDS
+        if _sets_zone(entry) or has_lasted:
+            attempts = 0
+        elif entry.kind == Event.BEGIN_SWITCHOVER and not _is_by_a_person(entry):
+            is_attempt = _is_inside(state, entry.member) and not _is_inside(state, entry.before)
+            attempts, began_ms = (attempts + 1, entry.at_ms) if is_attempt else (attempts, began_ms)
+    first = shortest_wait(state.settings)
+    return doubled(first, attempts, most=max(first, WELL_SECONDS_MAX))
+
+
+def is_overruled(state: ClusterState) -> bool:
+    """Whether a person has chosen a primary outside the zone, since it was set and since the primary was last there.
+
+    If the history no longer shows how the primary left, that may have been a person, too."""
+    if not is_away(state):
+        return False
+    oldest = next((entry.before for entry in state.history if entry.before), "")
+    overruled = before = len(state.history) >= HISTORY_LIMIT and not _is_inside(state, oldest)
+    for entry in state.history:
+        if _sets_zone(entry) or (entry.kind in _NEW_PRIMARY and _is_inside(state, entry.after)):
+            overruled = before = False
+        elif entry.kind in (Event.BEGIN_SWITCHOVER, Event.FORCE_MEMBERS):
+            before = overruled
+            overruled = not _is_inside(state, entry.member) if _is_by_a_person(entry) else overruled
+        elif entry.kind == Event.ABORT_SWITCHOVER:
+            overruled = before
+    return overruled
+
+
+def _sets_zone(entry: HistoryEntry) -> bool:
+    is_changed = entry.kind == Event.CHANGE_SETTINGS and "failover_prefer_zone" in entry.detail
+    return is_changed or entry.kind == Event.ZONE_PREFERRED
+
+
+def _is_by_a_person(entry: HistoryEntry) -> bool:
+    return entry.by not in ("raftctl", planned_stop(entry.before))
+
+
+def planned_stop(member: str) -> str:
+    """Return who asks for the switchover before this member's mysqld stops. Histories store it: never change it."""
+    return f"planned stop of {member}"
+
+
+def renewal(state: ClusterState, *, by: str) -> Record | None:
+    """Return the entry for setting the same zone again, None if that would change nothing."""
+    if not is_away(state) or (not is_overruled(state) and wait_seconds(state) == shortest_wait(state.settings)):
+        return None
+    why = f"zone {state.settings.failover_prefer_zone} is preferred again"
+    return Record(kind=Event.ZONE_PREFERRED, member=state.last_primary, epoch=state.epoch, why=why, by=by)
+
+
+def steps_of_leaving(state: ClusterState, target: str) -> tuple[str, ...]:
+    """Return what the plan of a person's switchover says about the preferred zone."""
+    if not (zone := state.settings.failover_prefer_zone) or _is_inside(state, target):
+        return ()
+    until = "until you set failover.prefer_zone again, or the primary has been there again"
+    return (f"{target} is outside the preferred zone {zone}: raftctl does not switch back {until}",)

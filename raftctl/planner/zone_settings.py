@@ -1,0 +1,85 @@
+"""Online changes of `durability: zone` and `failover.prefer_zone`: what is refused, what follows, and when it holds."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raftctl.cluster.durability import default_policy, wanted_acks, why_not_preferable
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
+from raftctl.cluster.zones import commits_leave_zone, is_too_near, is_zoned, why_unsuitable
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.view import UP_STATES
+
+
+def refuse_zones(state: ClusterState, wanted: Settings) -> list[Refusal]:
+    """Return why the members do not suit what `wanted` turns on. What is on already never blocks another change."""
+    if wanted.durability == ZONE_DURABILITY != state.settings.durability:
+        if wrong := why_unsuitable(state.members.values(), state.engine):
+            return [Refusal(Reason.INVALID_SETTINGS, f"durability cannot be zone: {wrong[0]}", hint=wrong[1])]
+        if why_unsuitable(_lasting(state), state.engine):
+            text = "durability cannot be zone: it would depend on a member that is joining or leaving"
+            return [Refusal(Reason.CHANGE_UNDER_WAY, text, hint="wait until that has ended: see `raftctl status`")]
+    is_new = wanted.failover_prefer_zone != state.settings.failover_prefer_zone
+    if is_new and (wrong := why_not_preferable(wanted.failover_prefer_zone, state.members.values())):
+        return [Refusal(Reason.INVALID_SETTINGS, f"failover.prefer_zone: {wrong[0]}", hint=wrong[1])]
+    return []
+
+
+def _lasting(state: ClusterState) -> list[Member]:
+    return [one for one in state.members.values() if one.name not in (*state.joining, *state.retiring, state.leaving)]
+
+
+def turns_zone(state: ClusterState, durability: str) -> bool:
+    """Whether a change to `durability` turns `zone` on or off."""
+    return (durability == ZONE_DURABILITY) != (state.settings.durability == ZONE_DURABILITY)
+
+
+def policy_for(state: ClusterState, durability: str) -> str:
+    """Return the policy after a change to `durability`. With `zone`, it follows its default unless somebody chose it."""
+    if turns_zone(state, durability) and not _is_policy_chosen(state):
+        return default_policy(durability, _lasting(state))
+    return state.settings.durability_policy
+
+
+def _is_policy_chosen(state: ClusterState) -> bool:
+    """The log does not say who named what. But only a person makes a policy differ from its default, now or before."""
+    durability, policy = state.settings.durability, state.settings.durability_policy
+    pairs = {(durability, policy)}
+    for entry in reversed(state.history):
+        if entry.kind == Event.CHANGE_SETTINGS:  # its details have the form `old -> new`
+            durability = entry.detail.get("durability", durability).partition(" ")[0]
+            policy = entry.detail.get("durability_policy", policy).partition(" ")[0]
+            pairs.add((durability, policy))
+    return any(policy != default_policy(durability, _lasting(state)) for durability, policy in pairs)
+
+
+def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -> str:
+    """Return what is missing until the right replicas acknowledge each commit, "" if nothing is.
+
+    A replica that does not work is awaited only if the guarantee depends on it."""
+    if not state.engine.traits.counts_acks:
+        return ""
+    if state.phase is not Phase.STEADY:
+        return "the primary is changing"
+    if is_zoned(state) and not (commits_leave_zone(state) and state.unlocked_acknowledgers):
+        return f"no replica outside zone {state.members[state.primary].zone} has taken over the acknowledgements"
+    for name in state.lasting_data_members:
+        if name != state.primary and _works(reports.get(name)) and not state.is_to_go(name):
+            if name not in state.sync_set or name in state.locked:
+                return f"{name} has not joined the sync set again"
+            if (name in state.passive) != is_too_near(state, name, state.primary):
+                return f"{name} {'does not acknowledge yet' if name in state.passive else 'still acknowledges'}"
+    wanted, told = wanted_acks(state, (state.primary, *state.acknowledgers)), reports.get(state.primary)
+    if not wanted == state.required_acks == state.source_acks or told is None or told.source_acks != wanted:
+        return f"commits on {state.primary} do not yet wait for {wanted} of the replicas"
+    seen = {name: reports[name].observation for name in state.acknowledgers if wanted and _works(reports.get(name))}
+    late = [name for name, one in seen.items() if one and not one.semi_sync.replica_status]
+    return f"{late[0]} does not acknowledge yet" if late else ""
+
+
+def _works(report: MemberReport | None) -> bool:
+    if report is None or report.mysql is None:
+        return False
+    return report.mysql.state in UP_STATES and not (report.unfit or report.errant or report.damage)
