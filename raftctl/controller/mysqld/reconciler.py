@@ -104,11 +104,13 @@ class MysqldReconciler:
         self.started_read_only = False  # the pre-start check reported a read-only start; no probe has succeeded since
         self._wake = log.watch()
 
+        self._clone_watch = CloneWatch(context.directory)
         self._probing = ThreadPoolExecutor(1, thread_name_prefix="observer")
         self._observer = Observer(
             endpoint=context.endpoint,
             patience=lambda: log.state.settings.silence_deadline,
             with_group=lambda: log.state.engine is Engine.GROUP,
+            prepare=self._clone_watch.clean_copy,
             clock=context.clock,
         )
         self._holdings_lock = asyncio.Lock()
@@ -127,7 +129,6 @@ class MysqldReconciler:
         self._unsynced = self.watcher(RelayLogWatch).unsynced
 
         self._acting = ThreadPoolExecutor(1, thread_name_prefix="actions")
-        self._clone_watch = CloneWatch(context.directory)
         kill = self._escalation.killer.kill
         self._executor = ActionExecutor(
             context,
@@ -451,10 +452,14 @@ class MysqldReconciler:
     # --- fencing ---------------------------------------------------------------------------------------
 
     async def fence_now(self, why: str) -> None:
-        """Fence mysqld, unless it is known to be read-only or down. Retry after a failure."""
+        """Fence mysqld, unless it is known to be read-only or down. Retry after a failure.
+
+        A member of a MySQL group is then killed, or the group could elect it and make it writable."""
         while self.may_be_writable and self.last_probe.state is not MySQLState.DOWN:
             if await self._fencer.fence(why):
-                return
+                break
+        if (seen := self.memory.report.observation) and seen.group and seen.group.has_majority:
+            await self._rebuilder.end_mysqld()
 
     async def watch_lease(self) -> None:
         """Fence mysqld when its lease expires (rule R7), unless the failsafe holds (rule R14).

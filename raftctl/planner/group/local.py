@@ -302,8 +302,16 @@ def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalC
         return LocalPlan(note="does not bootstrap the group, because this member's data may be incomplete")
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
+    if seen.channel is not None:  # `force-members` has promoted an async member
+        return LocalPlan(_end_channel(seen), note="applies what it has received, then bootstraps the group")
     found = do.FoundGroup(offline=needs_others(state, view_of(seen)))
     return LocalPlan(_keep_locks(state, me, seen, context) or (found,), note=_because("bootstraps the group", context))
+
+
+def _end_channel(seen: MySQLObservation) -> tuple[do.Action, ...]:
+    """ForgetSource stops receiving, and refuses to do more until the relay log is applied (rule R5)."""
+    is_stuck = seen.channel and not seen.channel.applier_running and not seen.gtid_received <= seen.gtid_executed
+    return (do.StartApplier(),) if is_stuck else (do.ForgetSource(),)
 
 
 def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
@@ -346,7 +354,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
             return LocalPlan(note=f"is rebuilt again after a pause, because {why}")
         return rebuild_from(primary, why)
     if seen.channel is not None:  # the channel is left from the time when this was an async member
-        return LocalPlan((do.ForgetSource(),), note="applies what it has received, then joins the group")
+        return LocalPlan(_end_channel(seen), note="applies what it has received, then joins the group")
     join = (do.JoinGroup(),) if context.may_join else ()
     return LocalPlan(_keep_locks(state, me, seen, context) or join, note=_because("joins the group", context))
 
