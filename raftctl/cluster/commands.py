@@ -223,6 +223,13 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     certificate: GTIDSet  # the target's GTID set
     why: str = ""
     branch: str = ""  # a random id, because two operators may choose the same `incarnation`
+    promoted: tuple[str, ...] = ()  # survivors that get a vote, and with a mysqld the role `data`
+    demoted: tuple[str, ...] = ()  # lost members that lose their vote, and the role `data`
+    settings: Settings | None = None  # instead of settings that these roles cannot meet
+
+    @property
+    def needs_version(self) -> int:
+        return ZONES_VERSION if self.promoted or self.demoted or self.settings else FIRST_CLUSTER_VERSION
 
 
 class ChangeSettings(Command, frozen=True, kw_only=True, tag="change-settings"):

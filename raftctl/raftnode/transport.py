@@ -21,6 +21,8 @@ import weakref
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from raftctl.backoff import Backoff
 from raftctl.listener import CLOSE_SECONDS, Listener
 from raftctl.raftnode.connection import EOF, RESET, PeerAddress, PeerConnection
@@ -96,7 +98,7 @@ class PeerTransport:
     Callbacks run on the event loop:
     - `on_connected(peer)` and `on_disconnected(peer, reason)` strictly alternate for each peer.
     - `on_messages(peer, messages)` gets incoming messages, and `on_event(event)` gets events to log.
-    - `on_superseded` runs if a peer refuses this node because this node missed a `raftctl force-members`.
+    - `on_superseded` runs if a handshake shows that this node missed a `raftctl force-members`.
     - `settled(peer)` waits until a new connection to `peer` works. `set_tls` awaits it, to reconnect peers one by one.
 
     `dead_after`: a connection counts as dead after this many seconds without progress.
@@ -125,6 +127,7 @@ class PeerTransport:
         uids = uids or {}
         self._settled = settled
         self._me = Identity(cluster_id, incarnation, node_id, secrets.token_bytes(8), uids.get(node_id, ""), branch)
+        self._later: Identity | None = None  # once superseded: with the incarnation that it has heard of
         self._listen = listen
         self._on_connected = on_connected
         self._on_disconnected = on_disconnected
@@ -269,7 +272,7 @@ class PeerTransport:
 
     async def _dial_forever(self, peer: _Peer) -> None:
         backoff = Backoff(BACKOFF_MIN if self._dials(peer.node_id) else BACKOFF_MIN_KNOCKING, BACKOFF_MAX)
-        while True:
+        while self._later is None:
             if peer.connection is None:
                 peer.knocked.clear()
                 try:
@@ -327,7 +330,8 @@ class PeerTransport:
         def closed(connection: PeerConnection, reason: str) -> None:
             self._closed(connection, reason, host)
 
-        return self._connection(AcceptorHandshake(me=self._me, is_peer=self._is_peer), self._opened, closed)
+        handshake = AcceptorHandshake(me=self._later or self._me, is_peer=self._is_peer)
+        return self._connection(handshake, self._opened, closed)
 
     def _not_accepted(self, host: str, error: OSError) -> None:
         if not host:
@@ -357,7 +361,7 @@ class PeerTransport:
 
     def _is_peer(self, subject: Subject) -> bool:
         peer = self._peers.get(subject.name)
-        return peer is not None and peer.subject == subject
+        return peer is not None and peer.subject == subject and self._later is None
 
     def _opened(self, connection: PeerConnection) -> None:
         identity = connection.peer
@@ -365,7 +369,7 @@ class PeerTransport:
         assert self._listener is not None
         self._listener.know(connection.host)
         peer = self._peers.get(identity.node_id)
-        if peer is None or peer.subject != identity.subject:  # the members changed during the handshake
+        if peer is None or not self._is_peer(identity.subject):  # that has changed during the handshake
             connection.abort("no-longer-a-peer")
         elif connection.dialled != self._dials(peer.node_id):
             connection.close("knock")
@@ -413,10 +417,18 @@ class PeerTransport:
             self._lost(peer, reason)
 
     def _heed(self, refused: Refused) -> None:
-        """Call `on_superseded` if `refused` shows that this node missed a `raftctl force-members`."""
-        stale = refused.by_peer and refused.reason is PeerRefusal.STALE_INCARNATION
-        if stale and refused.incarnation > self._me.incarnation:
-            self._on_superseded(refused.incarnation, refused.branch)
+        """Call `on_superseded` if `refused` shows that this node missed a `raftctl force-members`.
+
+        Then pass the news on, because it may have come over the only link that works: hang up on all peers, and refuse
+        them with the later incarnation when they dial again. Else they would replace this node and go on (rule R10)."""
+        stale = PeerRefusal.STALE_INCARNATION if refused.by_peer else PeerRefusal.NEWER_INCARNATION
+        if refused.reason is not stale or refused.incarnation <= self._me.incarnation or self._later is not None:
+            return
+        self._later = replace(self._me, incarnation=refused.incarnation, branch=refused.branch)
+        self._on_superseded(refused.incarnation, refused.branch)
+        for peer in self._peers.values():
+            if peer.connection is not None:
+                self._lost(peer, "superseded")
 
     def _forget(self, peer: _Peer) -> None:
         if peer.dialling is not None:

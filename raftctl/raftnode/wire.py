@@ -58,7 +58,7 @@ class Refused(ProtocolViolation):
     """One side refused the other during the handshake between two controllers.
 
     `reply`: the bytes to send to the peer before closing. `by_peer`: True if the peer refused this node.
-    If so, `incarnation` and `branch` tell which generation of the cluster the peer belongs to (see `Identity`)."""
+    `incarnation` and `branch` tell the peer's generation of the cluster (see `Identity`), if the peer is a member."""
 
     def __init__(
         self,
@@ -188,7 +188,10 @@ class AcceptorHandshake:
             reason = PeerRefusal.UNKNOWN_PEER
         if reason is not None:
             reply = frame(_encode(_Refused(reason, self._me.incarnation, self._me.branch)))
-            raise Refused(reason, _whose(self._certified, hello.identity.subject), reply=reply)
+            refused = Refused(reason, _whose(self._certified, hello.identity.subject), reply=reply)
+            if reason is PeerRefusal.NEWER_INCARNATION and self._is_peer(hello.identity.subject):
+                refused.incarnation, refused.branch = hello.identity.incarnation, hello.identity.branch
+            raise refused
         self.protocol = hello.protocol
         return _hello(self._me), hello.identity
 
