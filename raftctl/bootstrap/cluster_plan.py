@@ -19,10 +19,11 @@ from raftctl.bootstrap.seed import find_empty_errant, without_row_changes
 from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import Engine, MemberRole
+from raftctl.cluster.state import ClusterState, Engine
+from raftctl.cluster.zones import is_too_near
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach
-from raftctl.inventory.model import ClusterInventory, data_names
+from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.connection.variables import gtid_executed
@@ -44,11 +45,12 @@ def plan_servers(
     primary: str,
     is_formed: bool,
     taken_ids: Collection[str] = (),
+    state: ClusterState | None = None,
 ) -> tuple[dict[str, ServerPlan], list[Finding]]:
     """Return the plan for each mysqld, and findings about them. A server with a failure may have no plan.
 
     `primary`: the server that applications use, "" if there is none. `is_formed`: the cluster exists already.
-    `taken_ids`: the server_ids of members that are not in `facts`."""
+    `taken_ids`: the server_ids of members that are not in `facts`. `state`: of the running cluster, if known."""
     servers = [
         Server(cluster.host(name), found.startup, found.state, found.addresses, bool(cluster.settings.vip_address))
         for name, found in facts.items()
@@ -63,7 +65,8 @@ def plan_servers(
         name, found = server.host.name, facts[server.host.name]
         is_member = is_formed and not found.is_new
         if is_member:  # just after a change of primary, not all replicas acknowledge yet
-            is_needed = server.host.role is MemberRole.DATA and len(data_names(cluster.hosts)) - 1 <= _acks(source)
+            replicas = _acknowledgers(cluster, state, primary)
+            is_needed = name in replicas and len(replicas) <= _acks(source)
         else:
             is_needed = server.state.acknowledges and source is not None and source.semi_sync_clients <= _acks(source)
         is_needed = is_needed and _acks(source) > 0
@@ -85,6 +88,12 @@ def plan_servers(
             findings += _findings(plans[name], is_primary=name == primary, is_needed=is_needed, is_member=is_member)
             findings += check_apparmor(name, found.service, plans[name].option_file)
     return plans, findings
+
+
+def _acknowledgers(cluster: ClusterInventory, state: ClusterState | None, primary: str) -> list[str]:
+    """Return the replicas that acknowledge when all is well. Without a `state`, go by the inventory."""
+    state = state or ClusterState(members=cluster.members(), settings=cluster.settings)
+    return [name for name in state.data_members if primary not in ("", name) and not is_too_near(state, name, primary)]
 
 
 def _acks(primary: RunState | None) -> int:

@@ -89,15 +89,24 @@ def check_members(cluster: ClusterInventory, existing: Mapping[str, Member]) -> 
         new, old = _identity(listed[name]), _identity(existing[name])
         changed = [f"{what} {old[what]}, not {new[what]}" for what in new if new[what] != old[what]]
         differences += [f"in the cluster, {name} has {change}" for change in changed]
-    if differences:
-        raise RefusedError(
-            "the members of the running cluster differ from the inventory",
-            reason="members-differ",
-            causes=differences,
-            hint="change the members (see `raftctl member --help`), or give a host its address in the cluster "
-            "with raftctl_address. If all hosts have new addresses, see docs/operate/operations.md. "
-            "If the cluster never worked, delete raftctl_dir on its hosts and run `raftctl bootstrap` again",
+    if not differences:
+        return
+    if _places(listed) == _places(existing):
+        hint = (
+            "write the cluster's raftctl_role and raftctl_vote into the inventory, or see `raftctl member set --help`"
         )
+    else:
+        hint = (
+            "change the members (see `raftctl member --help`), or give a host its address in the cluster "
+            "with raftctl_address. If all hosts have new addresses, see docs/operate/operations.md. "
+            "If the cluster never worked, delete raftctl_dir on its hosts and run `raftctl bootstrap` again"
+        )
+    text = "the members of the running cluster differ from the inventory"
+    raise RefusedError(text, reason="members-differ", causes=differences, hint=hint)
+
+
+def _places(members: Mapping[str, Member]) -> dict[str, tuple[str, str, str | None]]:
+    return {name: (member.raft, member.api, member.mysql) for name, member in members.items()}
 
 
 def check_configured(cluster: ClusterInventory, facts: Mapping[str, HostFacts], state: ClusterState | None) -> None:

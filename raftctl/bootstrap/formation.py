@@ -13,6 +13,7 @@ from raftctl import __version__
 from raftctl.bootstrap.primary import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in, own_endpoint
+from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
@@ -55,9 +56,10 @@ def leader_among(answers: Mapping[str, MemberFacts | str]) -> MemberFacts | str:
 
 def wait_for_leader(api: ApiClient, members: Mapping[str, Member], *, timeout: float) -> MemberFacts:
     """Return the leader's facts. Raises NoQuorumError after `timeout` seconds."""
+    learners = {name for name, member in members.items() if not member.vote}
     for _ in Deadline(timeout).tries():
         answers = api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts)
-        if not isinstance(found := leader_among(answers), str):
+        if not isinstance(found := leader_among({m: answers[m] for m in answers if m not in learners}), str):
             return found
     silent = [of_member(name, answer) for name, answer in answers.items() if isinstance(answer, str)]
     hint = "see `raftctl logs`; then run the same command again"
@@ -185,6 +187,14 @@ def read_status(api: ApiClient, members: Mapping[str, Member]) -> ClusterStatus:
     """Ask every controller. A single one may be cut off, and would then call the others unreachable."""
     answers = api.fetch_all(members, "/v1/member", _API_SECONDS, MemberFacts)
     return build_status(members=members, answers=answers, foresee=tolerance_of_answers)
+
+
+def wait_for_zones(api: ApiClient, members: Mapping[str, Member], *, timeout: float) -> None:
+    """Wait until exactly the replicas outside the primary's zone acknowledge. Raises RaftctlError."""
+    state = wait_for_leader(api, members, timeout=timeout).state
+    if late := wait_for_durability(api, state, timeout=timeout):
+        hint = "the controllers go on with it: see `raftctl status`"
+        raise RaftctlError(f"durability: zone is not in force after {timeout:g} s", causes=[late], hint=hint)
 
 
 def wait_until_healthy(

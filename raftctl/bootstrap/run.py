@@ -47,7 +47,7 @@ from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoin
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Member, Phase, Settings
+from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_layout
@@ -198,7 +198,7 @@ class _Bootstrap:
         else:
             primary = writable_server(facts)
             servers, findings = plan_servers(
-                self._cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True
+                self._cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True, state=state
             )
             if state is not None and self._ignores_filters:
                 findings += check_upgrade(self._cluster, facts, state)
@@ -256,7 +256,10 @@ class _Bootstrap:
 
     def _wait_until_healthy(self) -> None:
         api = api_of(self._cluster)
-        status = formation.wait_until_healthy(api, self._members, timeout=self._timeout, progress=self._progress)
+        wait = partial(formation.wait_until_healthy, api, self._members, timeout=self._timeout, progress=self._progress)
+        if (status := wait()).durability.mode == ZONE_DURABILITY:
+            formation.wait_for_zones(api, self._members, timeout=self._timeout)
+            status = wait()  # a replica leaves the sync set for a moment to become passive
         self._report.primary = status.primary or ""
 
     @property

@@ -26,7 +26,7 @@ from raftctl.backup.jobs import Job, PlanRestore
 from raftctl.backup.restore import Plan, Target
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use
-from raftctl.bootstrap.formation import read_status
+from raftctl.bootstrap.formation import read_status, wait_for_zones
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.dial import api_of
 from raftctl.client.known_servers import with_known_ports
@@ -39,6 +39,7 @@ from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import is_zoned
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import to_stored
@@ -163,9 +164,9 @@ class ClusterRestore:
         return earlier
 
     def _check_members(self) -> None:
-        """The roles are those of the Raft log, whatever the inventory says."""
-        listed, members = self._cluster.members(), self._state.members.items()
-        check_members(self._cluster, {name: replace(one, role=listed.get(name, one).role) for name, one in members})
+        """The roles and votes are those of the Raft log, whatever the inventory says."""
+        listed, members = self._state.members | self._cluster.members(), self._state.members.items()
+        check_members(self._cluster, {m: replace(one, role=listed[m].role, vote=listed[m].vote) for m, one in members})
 
     def _ask_hosts(self) -> None:
         self._hosts: dict[str, RestoredHost] = {}
@@ -431,6 +432,8 @@ class ClusterRestore:
         for deadline in Deadline(self._timeout).tries(0.5):
             status = read_status(api, self._cluster.members())
             if not (late := self._late(status)):
+                if is_zoned(self._state) and set(self._away).isdisjoint(self._state.data_members):
+                    wait_for_zones(api, self._state.members, timeout=self._timeout)
                 self._on_each(lambda one: one.remove(RELEASED))
                 return
             copying = {f"{one.member}: {one.text}" for one in status.issues if one.code is IssueCode.REBUILDING}
@@ -447,8 +450,9 @@ class ClusterRestore:
         late = [
             f"{row.name}: {row.note or row.controller_error or 'it is starting'}"
             for row in status.members
-            if row.name in expected and (row.vote != "voter" or (row.mysql and row.mysql.state not in working))
+            if row.name in expected
+            and ((row.vote == "voter") != row.should_vote or (row.mysql and row.mysql.state not in working))
         ]
-        if not self._away:
+        if set(self._away).isdisjoint(self._state.voting_members):
             expected.add("")
         return late or [one.text for one in status.issues if one.code in _PASSING and (one.member or "") in expected]

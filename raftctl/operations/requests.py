@@ -13,11 +13,13 @@ from msgspec.structs import replace
 from raftctl.client.api import CallError
 from raftctl.client.cluster import Cluster, open_cluster, requester
 from raftctl.client.selection import Selection
+from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import AddRequest, SwitchoverRequest
 from raftctl.cluster.state import ZONES_VERSION, ClusterState, HistoryEntry, Member, Phase
+from raftctl.cluster.zones import is_zoned
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus
 from raftctl.waiting import POLL_SECONDS, Deadline
@@ -176,6 +178,15 @@ class MemberRequest(Request):
             return (name in raft.voters) == vote and raft.leader in raft.voters and raft.commit_index == raft.log_index
 
         self._wait(done, lambda state: (name in state.voting_members) == vote, seconds, progress)
+
+    def wait_for_zones(self, seconds: float) -> None:
+        """With `durability: zone`, wait until the right replicas acknowledge after a data member's change of zone."""
+        state = self.state()
+        if not is_zoned(state) or self.name not in state.data_members:
+            return
+        if late := wait_for_durability(self.cluster.api, state, timeout=self.timeout or seconds):
+            what = f"{self.name} has its new zone, but durability: zone is not in force yet"
+            raise RaftctlError(what, causes=[late], hint=_FOLLOW)
 
     def _wait(
         self, done: Callable[[MemberFacts], bool], under_way: Until, seconds: float, progress: Callable[[str], None]

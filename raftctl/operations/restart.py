@@ -51,7 +51,8 @@ class RollingRestart:
     """One run: `prepare` returns its steps. All raise RaftctlError.
 
     `done`: the members that have a new mysqld. `left`: the others, in order. `timeout` is for each step.
-    `warnings`: those lines of the plan that the operator must see even with --yes."""
+    `warnings`: those lines of the plan that the operator must see even with --yes.
+    `skipped`: the members without a vote that were lost when their turn came."""
 
     def __init__(self, cluster: Cluster, progress: Progress, *, timeout: float | None) -> None:
         self._progress = progress
@@ -62,6 +63,9 @@ class RollingRestart:
         self._servers: dict[str, Mysqld] = {}
         self._down: tuple[str, ...] = ()
         self._drained: list[str] = []  # when the plan was made
+        self._are_named = False
+        self._turn = ""  # the member that is being restarted, or catches up
+        self.skipped: list[str] = []
         self.warnings: list[str] = []
         self.primary: str | None = None
         self.done: list[str] = []
@@ -78,6 +82,7 @@ class RollingRestart:
             status = self._wait_until_healthy(progress, _FIRST_CATCH_UP_SECONDS, _FIRST_TROUBLE_SECONDS)
             plan = restart_plan.plan_restart(status, names)
         self.primary, self.left, self._down = plan.primary, list(plan.names), plan.down
+        self._are_named, self.skipped = bool(names), list(plan.skipped)
         self._drained = restart_plan.drained(status)
         hosts = [cluster.inventory.host(name) for name in plan.names]
         for name in plan.names[len(plan.down) :]:
@@ -93,6 +98,7 @@ class RollingRestart:
 
         on_all(check, hosts)
         found = [text for name in plan.names if (text := warnings[name])]
+        found += map(restart_plan.skipped_text, plan.skipped)
         self.warnings = [*filter(None, [restart_plan.warning(status, plan)]), *found]
         return [Step(self._in_turn, plan=[*restart_plan.describe(status, plan, target), *found])]
 
@@ -101,7 +107,15 @@ class RollingRestart:
         names = [*self.left]
         for number, name in enumerate(names, start=1):
             if name not in self._down:
-                restart_plan.require_writes_go_on(self._settle(), name)
+                status = self._settle()
+                if not self._are_named and restart_plan.is_lost_non_voter(status, name):
+                    self._progress(restart_plan.skipped_text(name))
+                    self.skipped.append(self.left.pop(0))
+                    continue
+                self._turn = name
+                if restart_plan.obstacles(status, self.left, name):
+                    status = self._settle()
+                restart_plan.require_writes_go_on(status, name)
             elif not restart_plan.is_down_replica(self._status(), name):
                 self._settle()  # it has started meanwhile, and so has read its option files
                 self.done.append(self.left.pop(0))
@@ -118,6 +132,7 @@ class RollingRestart:
         self._settle()
 
     def _restart(self, name: str) -> None:
+        self._turn = name
         self._servers[name].restart(answers=partial(self._answers, name), timeout=self._timeout)
         self.done.append(self.left.pop(0))
         self._progress(f"{name} is back, and catches up")
@@ -143,7 +158,8 @@ class RollingRestart:
             if self.left:
                 restart_plan.require_no_drain(status, but=self._drained)
             wanted = restart_plan.written(status) if wanted is None else wanted
-            counts = {} if wanted is None else {name: restart_plan.backlog(status, name, wanted) for name in self.done}
+            done = restart_plan.waited_for(status, self.done, self._turn)
+            counts = {} if wanted is None else {name: restart_plan.backlog(status, name, wanted) for name in done}
             behind = ", ".join(f"{name} has {count} transactions to apply" for name, count in counts.items() if count)
             if not behind:
                 return status
@@ -154,7 +170,7 @@ class RollingRestart:
         """Wait up to `seconds`, but only up to `trouble` seconds in a row for more than members that catch up."""
         patience = Deadline(trouble)
         for _ in Deadline(min(seconds, self._timeout)).tries(_POLL_SECONDS):
-            if not (issues := restart_plan.obstacles(status := self._status(), self.left)):
+            if not (issues := restart_plan.obstacles(status := self._status(), self.left, self._turn)):
                 return status
             if all(issue.code in CATCHING_UP for issue in issues):
                 patience.restart(trouble)

@@ -8,7 +8,7 @@ from typing import Final
 
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import DEFAULT_ENGINE, Engine, MemberRole
+from raftctl.cluster.state import DEFAULT_ENGINE, ZONE_DURABILITY, Engine, MemberRole
 from raftctl.errors import RefusedError, UsageError
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.planner.refusal import Reason
@@ -43,11 +43,14 @@ _NOT_ANSWERING: Final = (MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UN
 
 @dataclasses.dataclass(frozen=True)
 class Plan:
-    """`names`: the members in the order of their restarts. `down`: those of them whose mysqld does not run."""
+    """`names`: the members in the order of their restarts. `down`: those of them whose mysqld does not run.
+
+    `skipped`: lost members without a vote, which nobody has named."""
 
     names: tuple[str, ...]
     primary: str | None
     down: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
 
     @property
     def switches_over(self) -> bool:
@@ -70,7 +73,30 @@ def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
     if not (names and set(chosen) <= {*drained(status), *down}):
         require_no_drain(status)
     chosen.sort(key=lambda name: (name == status.primary, name not in down))
-    return Plan(tuple(chosen), status.primary, down)
+    skipped = tuple(name for name in chosen if not names and is_lost_non_voter(status, name))
+    return Plan(tuple(name for name in chosen if name not in skipped), status.primary, down, skipped)
+
+
+def is_lost_non_voter(status: ClusterStatus, name: str) -> bool:
+    row = next((row for row in status.members if row.name == name and _is_optional(row)), None)
+    if row is None or row.mysql is None:
+        return False
+    return not (row.raft.state and row.leader_contact) or row.mysql.state in _NOT_ANSWERING
+
+
+def _is_optional(row: MemberRow) -> bool:
+    """Whether neither commits nor the majority need this member."""
+    return not row.should_vote and row.vote != "voter"
+
+
+def waited_for(status: ClusterStatus, names: Collection[str], turn: str) -> list[str]:
+    """Return those of `names` that a restart waits for. A member without a vote counts only during its `turn`."""
+    optional = {row.name for row in status.members if _is_optional(row)}
+    return [name for name in names if name == turn or name not in optional]
+
+
+def skipped_text(name: str) -> str:
+    return f"{name} does not vote and is lost, so it is left out. When it is back, run `raftctl restart {name}`"
 
 
 def drained(status: ClusterStatus) -> list[str]:
@@ -103,9 +129,9 @@ def is_down_replica(status: ClusterStatus, name: str) -> bool:
     return status.primary not in (None, name) and mysql is not None and mysql.state == MySQLState.DOWN
 
 
-def obstacles(status: ClusterStatus, pending: Collection[str]) -> list[Issue]:
+def obstacles(status: ClusterStatus, pending: Collection[str], turn: str = "") -> list[Issue]:
     """Return the issues that forbid stopping a mysqld. `pending`: the members that are still to be restarted."""
-    members = {None, *(row.name for row in _members(status))}
+    members = {None, *waited_for(status, [row.name for row in _members(status)], turn)}
     curable = {(code, name) for code in CURABLE for name in pending if name != status.primary}
     return [
         issue
@@ -124,10 +150,10 @@ def require_writes_go_on(status: ClusterStatus, name: str) -> None:
             reason=Reason.LAST_MEMBER,
             hint=f"add a member first: see `raftctl member add --help`. {manually}",
         )
-    if left < needed and status.durability.policy == "strict":
+    if (left < needed or _leaves_one_zone(status, name)) and status.durability.policy == "strict":
+        what = f"{needed} of the {left + 1} data members" if left < needed else "a data member in a second zone"
         raise RefusedError(
-            f"writes would stop during the restart of {name}: with durability_policy: strict, "
-            f"each needs {needed} of the {left + 1} data members",
+            f"writes would stop during the restart of {name}: with durability_policy: strict, each needs {what}",
             reason=Reason.WOULD_LOSE_DURABILITY,
             hint=f"run `raftctl config set durability_policy=available` first, and set strict afterwards. {manually}",
         )
@@ -143,6 +169,9 @@ def warning(status: ClusterStatus, plan: Plan) -> str | None:
             if left == 1:
                 copies = "are only on the primary: if that is lost meanwhile, no failover follows"
             return f"while a data member restarts, writes {waits}{copies} (durability_policy: available)"
+        if _leaves_one_zone(status, name) and name not in plan.down:
+            what = "writes wait some seconds, and then are only in one zone"
+            return f"while {name} restarts, {what} (durability_policy: available)"
     return None
 
 
@@ -192,6 +221,13 @@ def _copies(status: ClusterStatus, name: str) -> tuple[int, int]:
     data = [row.name for row in _members(status) if row.role == MemberRole.DATA]
     needed = (status.durability.required_acks or 0) + 1 if _counts_acks(status) else len(data) // 2 + 1
     return len(data) - (name in data), needed
+
+
+def _leaves_one_zone(status: ClusterStatus, name: str) -> bool:
+    """Whether `durability: zone` needs this member, whichever of the others is the primary then."""
+    zones = {row.name: row.zone for row in _members(status) if row.role == MemberRole.DATA}
+    left = {zone for member, zone in zones.items() if member != name}
+    return status.durability.mode == ZONE_DURABILITY and len(left) == 1 < len(set(zones.values()))
 
 
 def _counts_acks(status: ClusterStatus) -> bool:

@@ -62,7 +62,8 @@ def require_enough(state: ClusterState, absent: Mapping[str, str], *, is_stopped
     """Raise RefusedError if the `absent` hosts could accept writes, or know of later decisions.
 
     `is_stopped`: an earlier attempt has stopped all that could."""
-    needed = absent if 2 * len(absent) >= len(state.members) else () if is_stopped else state.sync_set
+    voters = absent.keys() & state.voting_members
+    needed = voters if 2 * len(voters) >= len(state.voting_members) else () if is_stopped else state.sync_set
     if missing := sorted(absent.keys() & needed):
         raise RefusedError(
             f"a restore needs {', '.join(missing)}: the old data could stay in use there",

@@ -60,7 +60,15 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
     if isinstance(command, list):
         return command or RequestPlan(None, (NOTHING_TO_DO,))
     name = request.member.name if isinstance(request, AddRequest) else request.name
-    return RequestPlan(command, rules.membership_rules.steps(state, command), name)
+    steps = rules.membership_rules.steps(state, command)
+    if (version := command.needs_version) > state.cluster_version:
+        if isinstance(rise := raise_version(state, view, version, by=request.by), list):
+            return rise
+        steps = (
+            f"cluster version: {state.cluster_version} -> {version}. This ends the way back to raftctl 1.1.0",
+            *steps,
+        )
+    return RequestPlan(command, steps, name)
 
 
 def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequest) -> RequestPlan | list[Refusal]:

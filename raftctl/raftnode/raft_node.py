@@ -417,7 +417,7 @@ class RaftNode:
         if ready.messages:
             for message in ready.messages:
                 self._transport.queue(message.to, message)
-            self._transport.flush()
+            self._transport.flush(first=self._raft.voters)  # no commit waits for a learner
         if ready.ticket:
             self._writer.submit(Write(ready.ticket, ready.hard_state, ready.entries, ready.snapshot))
         if ready.restore is not None:

@@ -18,7 +18,7 @@ import secrets
 import socket
 import ssl
 import weakref
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -205,10 +205,10 @@ class PeerTransport:
         if peer is not None and peer.connection is not None:
             peer.connection.queue(encode_message(message))
 
-    def flush(self) -> None:
-        """Write all queued messages now."""
-        for peer in self._peers.values():
-            if peer.connection is not None:
+    def flush(self, first: Iterable[str] = ()) -> None:
+        """Write all queued messages now, beginning with those for the peers in `first`."""
+        for name in (*first, *self._peers):
+            if (peer := self._peers.get(name)) is not None and peer.connection is not None:
                 peer.connection.flush()
 
     def drop(self, peer_id: str, reason: str) -> None:

@@ -6,7 +6,9 @@ ends or falls silent: nobody has to remove the lock of a dead holder.
 
 An operation that stops halfway may leave a primary read-only. So hosts that merely do not answer stop nothing: only
 signs of another command do. A script that ends without a release leaves the holder's name in its file, and the holder
-takes the lock again if it still finds that name."""
+takes the lock again if it still finds that name.
+
+A majority is one of the voters. The other hosts are locked too, because an inventory may be out of date."""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from raftctl.backoff import Backoff
@@ -77,7 +79,8 @@ class _Hold(enum.Enum):
 
 def lock_hosts(cluster: ClusterInventory, command: str) -> contextlib.closing[Lock]:
     """Lock the cluster for `raftctl COMMAND`. Raises RefusedError if another command has the lock."""
-    return _take([(reach(host), _path(host)) for host in cluster.hosts], cluster.name, command)
+    voters = [reach(host).name for host in cluster.hosts if host.vote]
+    return _take([(reach(host), _path(host)) for host in cluster.hosts], cluster.name, command, voters)
 
 
 def lock_this_machine(cluster: ClusterInventory, command: str, *, file: str = _FILE) -> contextlib.closing[Lock]:
@@ -92,13 +95,15 @@ def _path(host: InventoryHost) -> str:
     return f"{host.directory}/{_FILE}" if host.services else f"/run/raftctl-{host.api_port}-{_FILE}"
 
 
-def _take(files: Sequence[tuple[Host, str]], cluster: str, command: str) -> contextlib.closing[Lock]:
+def _take(
+    files: Sequence[tuple[Host, str]], cluster: str, command: str, voters: Collection[str] = ()
+) -> contextlib.closing[Lock]:
     since = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime())
     holder = f"{requester()} has been running '{command}' since {since} (process {os.getpid()})"
     for attempt in range(_ATTEMPTS):  # two commands that begin together may each get some of the hosts
         time.sleep(attempt * random.uniform(0.02, 0.3))  # noqa: S311
         with contextlib.ExitStack() as stack:
-            lock = stack.enter_context(contextlib.closing(Lock(files, holder)))
+            lock = stack.enter_context(contextlib.closing(Lock(files, holder, voters)))
             if not (other := lock.acquire()):
                 stack.pop_all()
                 return contextlib.closing(lock)
@@ -107,9 +112,10 @@ def _take(files: Sequence[tuple[Host, str]], cluster: str, command: str) -> cont
 
 
 class Lock:
-    """Holds `files`, each given by host and path, with one thread for each."""
+    """Holds `files`, each given by host and path, with one thread for each. Without `voters`, all hosts count."""
 
-    def __init__(self, files: Sequence[tuple[Host, str]], holder: str) -> None:
+    def __init__(self, files: Sequence[tuple[Host, str]], holder: str, voters: Collection[str] = ()) -> None:
+        self._voters = set(voters) or {host.name for host, _ in files}
         self._files = files
         self._holder = holder
         self._other = ""  # the holder that a host has named
@@ -127,14 +133,16 @@ class Lock:
             threading.Thread(target=self._keep, args=file, daemon=True, name="operation-lock").start()
         with self._changed:
             self._changed.wait_for(lambda: self._other or self._is_decided(), ANSWER_SECONDS)
-            self._changed.wait_for(lambda: self._other or len(self._holds) == len(self._files), MINORITY_SECONDS)
+            self._changed.wait_for(lambda: self._other or self._voters <= self._holds.keys(), MINORITY_SECONDS)
             return self._other
 
     def is_lost(self) -> bool:
         """Whether more hosts are taken than ours. After a pause of this process, waits for their answers."""
         with self._changed:
             self._changed.wait_for(self._is_decided, ANSWER_SECONDS)
-            known = self._known()
+            known = self._known(only_voters=True)
+            if not (known[_Hold.TAKEN] or known[_Hold.OURS]):
+                known = self._known()
             return known[_Hold.TAKEN] > known[_Hold.OURS]
 
     def require(self) -> None:
@@ -150,21 +158,23 @@ class Lock:
         with self._changed:
             self._changed.wait_for(lambda: _Hold.OURS not in self._holds.values(), _RELEASE_SECONDS)
 
-    def _known(self) -> Counter[_Hold]:
+    def _known(self, *, only_voters: bool = False) -> Counter[_Hold]:
         """Leave out old confirmations, by the wall clock: the monotonic one stands still while a laptop sleeps."""
         recent = {name for name, sent in self._confirmed.items() if abs(time.time() - sent) < SILENCE_SECONDS / 2}
-        return Counter(hold for name, hold in self._holds.items() if hold is not _Hold.OURS or name in recent)
+        holds = {name: hold for name, hold in self._holds.items() if name in self._voters or not only_voters}
+        return Counter(hold for name, hold in holds.items() if hold is not _Hold.OURS or name in recent)
 
     def _is_decided(self) -> bool:
-        known = self._known()
-        return known.total() == len(self._files) or known[_Hold.OURS] > len(self._files) / 2
+        ours = self._known(only_voters=True)[_Hold.OURS]
+        return self._known().total() == len(self._files) or ours > len(self._voters) / 2
 
     def _has_majority(self) -> bool:
-        """Whether a majority of the hosts answers a heartbeat from now on."""
+        """Whether a majority of the voters answers a heartbeat from now on."""
         with self._changed:
             asked = time.time()
             return self._changed.wait_for(
-                lambda: sum(sent >= asked for sent in self._confirmed.values()) > len(self._files) / 2, _RELEASE_SECONDS
+                lambda: sum(self._confirmed.get(name, 0.0) >= asked for name in self._voters) > len(self._voters) / 2,
+                _RELEASE_SECONDS,
             )
 
     def _note(self, machine: Host, hold: _Hold, *, sent: float | None = None) -> None:

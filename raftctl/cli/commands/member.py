@@ -234,6 +234,8 @@ def set_(
     if "vote" in wanted:
         with shown() as progress:
             request.wait_for_vote(REMOVAL_SECONDS, progress)
+    if "zone" in wanted:
+        request.wait_for_zones(REMOVAL_SECONDS)
     _report(options, request, f"{name} now has {', '.join(changes)}: change the inventory too")
 
 

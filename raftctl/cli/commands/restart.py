@@ -67,6 +67,9 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
     role = "is still the primary" if primary == before else "is now the primary"
     text = f"restarted mysqld on {', '.join(rolling.done)} in {seconds:.0f} s; {primary} {role} of {cluster.name}"
     value = {"restarted": rolling.done, "primary": primary, "before": before, "seconds": round(seconds, 3)}
+    if rolling.skipped:
+        text += f"; left out: {', '.join(rolling.skipped)}"
+        value["skipped"] = rolling.skipped
     result([text], value, options.output)
 
 

@@ -87,9 +87,11 @@ class OutsideFence:
     async def _through_others(self, state: ClusterState) -> tuple[str, bool]:
         """Ask other members to fence the old primary.
 
-        Ask every connected member that has MySQL, because some of them may not reach the old primary."""
+        Ask every connected voter that has MySQL, because some of them may not reach the old primary. The other members
+        may be many and far away, so they are the last resort."""
         connected = set(self.connected()) - {state.previous_primary}
         able = [name for name, member in state.members.items() if member.mysql and name in connected]
+        able = [name for name in able if state.members[name].vote] or able
         outcomes = await asyncio.gather(*(self.ask(name, state.epoch) for name in able))
         return max(outcomes, key=lambda outcome: outcome[1], default=("no other member with MySQL is connected", False))
 

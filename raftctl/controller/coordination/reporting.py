@@ -16,6 +16,7 @@ from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.process.tasks import wait_for
+from raftctl.planner.layout import should_vote
 from raftctl.planner.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
 
@@ -65,10 +66,14 @@ class Reporter:
     def _others(self) -> set[str]:
         return self.known.members.keys() - {self.me}
 
+    @property
+    def _other_voters(self) -> set[str]:
+        return {name for name, member in self.known.members.items() if should_vote(member)} - {self.me}
+
     def _send(self, now: float) -> None:
         report, hears = self.report(next(self._seq)), not self.leader.misses_primary()
         report = msgspec.structs.replace(report, hears_primary=hears, knows_version=CLUSTER_VERSION, long_names=True)
-        report = msgspec.structs.replace(report, unheard=self.leader.unheard(self._others))
+        report = msgspec.structs.replace(report, unheard=self.leader.unheard(self._other_voters))
         if self._repeats(report):
             return
         self.lease.asked(report.seq, now)
@@ -82,15 +87,16 @@ class Reporter:
         """Return who gets this report: usually only the leader, sometimes all members.
 
         The primary always reports to all members, so that each can notice a failure. Other members report to all only
-        from time to time, to save CPU time. That is enough for a new leader to know their state."""
+        from time to time, to save CPU time. That is enough for a new leader to know their state. Members without a
+        vote need those reports too: to agree on who makes a backup, and to notice equal server ids."""
         leader = self.raft.status().leader
         uuid, before = report.observation.server_uuid if report.observation else "", self._server_uuid
         self._server_uuid = uuid  # the primary needs it to tell this replica from an outsider
-        is_for_all = not leader or self.leader.concerns_all(report) or uuid != before
+        is_for_all = self.leader.concerns_all(report) or uuid != before
         is_for_all |= bool(report.fenced_epoch and report.harmless)  # the others need these before they follow it
         pause = min(1.0, self.leader.pace.silence_deadline / 2)
         if not is_for_all and now - self._all_told_at < pause:
-            return self._others & {leader}
+            return self._others & {leader} if leader else self._other_voters
         self._all_told_at = now
         return self._others
 

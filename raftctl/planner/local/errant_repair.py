@@ -104,10 +104,10 @@ def dispensable(state: ClusterState, reports: Iterable[MemberReport]) -> GTIDSet
 
 
 def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, reports: Reports) -> GTIDSet:
-    """Return the unrepaired ones of `harmless` while a member may run release 1.0.0, else nothing.
+    """Return the unrepaired ones of `harmless` while a voter may run release 1.0.0, else nothing.
 
     That release does not know `harmless`. Unless they are reported as errant, it wants a new primary to have them."""
-    others = [reports.get(name) for name in state.members if name != me]
+    others = [reports.get(name) for name in state.voting_members if name != me]
     if not harmless or me == state.primary or all(report and report.timers is not None for report in others):
         return GTIDSet()
     return harmless - state.required_gtids - GTIDSet.union_of(report.on_disk for report in others if report)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.backup import event_statuses
 from raftctl.backup.restore import Target
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import RefusedError
 from raftctl.member_files.restore_mark import Mark
@@ -20,7 +20,7 @@ from raftctl.operations.restore_plan import (
     require_enough,
     written,
 )
-from tests.support.builders.planner_builders import a_replica, a_state, gtids
+from tests.support.builders.planner_builders import a_member, a_replica, a_state, gtids
 
 ALL = ("db1", "db2", "db3")
 BRANCH = branch_prefix(Mark().command) + "0123"
@@ -100,3 +100,11 @@ def test_each_target_has_a_command_of_its_own():
 
 def test_a_base_backup_finds_the_list_of_the_controller():
     assert scheduled_events.FILE.name == event_statuses.FILE
+
+
+def test_members_without_a_vote_neither_make_nor_break_the_majority():
+    readers = {f"r{n}": replace(a_member(f"r{n}", role=MemberRole.ASYNC), vote=False) for n in range(5)}
+    state = replace(BEFORE, members=BEFORE.members | readers)
+    assert require_enough(state, dict.fromkeys(readers, "down"), is_stopped=False) is None
+    with pytest.raises(RefusedError):
+        require_enough(state, dict.fromkeys(ALL[1:], "down"), is_stopped=True)

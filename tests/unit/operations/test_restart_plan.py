@@ -182,3 +182,28 @@ def test_a_member_must_apply_its_backlog_unless_it_is_delayed(delay, backlog):
     now = status(answers | {"db2": with_mysql(answers["db2"], replace(mysql, observation=seen))})
     assert planning.written(now) == gtids(100)
     assert planning.backlog(now, "db2", gtids(100)) == backlog
+
+
+def test_a_lost_member_without_a_vote_is_left_out_and_stops_nobody_else():
+    state = cluster_state()
+    state = replace(state, members=state.members | {"a4": replace(member("a4", role=MemberRole.ASYNC), vote=False)})
+    answers = {
+        m: replace(one, raft=replace(one.raft, voters=state.sync_set)) for m, one in healthy(state=state).items()
+    }
+    now = status(answers | {"a4": "no route"})
+    assert plan_restart(now, ()) == Plan(("db2", "db3", "db1"), "db1", skipped=("a4",))
+    assert plan_restart(now, ["a4"]).names == ("a4",)
+    assert planning.obstacles(now, ()) == []
+    assert {issue.member for issue in planning.obstacles(now, (), turn="a4")} == {"a4"}
+
+
+def test_with_durability_zone_writes_need_the_only_member_of_the_second_zone():
+    now = status()
+    rows = tuple(replace(row, zone=zone) for row, zone in zip(now.members, "aab", strict=True))
+    now = replace(now, members=rows, durability=replace(now.durability, mode="zone"))
+    planning.require_writes_go_on(now, "db2")
+    with pytest.raises(RefusedError) as refusal:
+        planning.require_writes_go_on(now, "db3")
+    assert refusal.value.reason == "would-lose-durability"
+    now = replace(now, durability=replace(now.durability, policy="available"))
+    assert [bool(planning.warning(now, plan_restart(now, [name]))) for name in ("db2", "db3")] == [False, True]

@@ -187,3 +187,21 @@ def test_it_writes_through_no_link(ann, tmp_path, link):
 
 def test_the_script_has_the_syntax_of_python_3_6():
     assert ast.parse(lock._HOLD, feature_version=(3, 6)).body
+
+
+def test_hosts_without_a_vote_that_hang_do_not_hold_up_the_lock(ann, bob, monkeypatch):
+    over, dial = threading.Event(), LocalHost.dial_script
+
+    def dial_or_hang(host, *arguments, **options):
+        if host.name in ("db2", "db3"):
+            over.wait(120)
+            raise HostError("no route")
+        return dial(host, *arguments, **options)
+
+    monkeypatch.setattr(LocalHost, "dial_script", dial_or_hang)
+    cluster = replace(ann, hosts=tuple(replace(host, vote=host.name == "db1") for host in ann.hosts))
+    try:
+        with lock.lock_hosts(cluster, "restart") as held:
+            assert (held._is_decided(), held.is_lost(), refusal(bob).reason) == (True, False, "locked")
+    finally:
+        over.set()
