@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from raftctl.sandbox.base import Target
+from raftctl.sandbox.cluster import Target
 from tests.support.stage import CALM, Stage, start_stage
 
 
