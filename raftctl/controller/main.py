@@ -32,6 +32,8 @@ from raftctl.member_files.notify import ON_EVENT, load_receivers
 
 logger = logging.getLogger(__name__)
 
+PASS_ON_SECONDS = 0.5  # for the old peers to dial again, and so to hear of `force-members` too
+
 
 def run(config_path: Path) -> None:
     """Run the controller until SIGTERM or SIGINT.
@@ -74,6 +76,7 @@ async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path:
         await asyncio.wait({running, stopping, superseded}, return_when=asyncio.FIRST_COMPLETED)
         if superseded.done():
             logger.warning("restarting, to join the cluster again after `raftctl force-members` or a restore")
+            await asyncio.wait({running}, timeout=PASS_ON_SECONDS)
         elif not running.done():
             logger.info("stopping")
             await node.role_hooks.leave()  # in a shutdown, the network goes next
