@@ -93,7 +93,8 @@ def wanted_acks(state: ClusterState, sync_set: Collection[str]) -> int:
 
 def may_lower_acks(state: ClusterState) -> bool:
     """Whether k may fall to `wanted_acks` when replicas leave. With `zone`, a higher k is left from another setting."""
-    return state.settings.durability_policy == "available" or (is_zoned(state) and bool(state.unlocked_acknowledgers))
+    has_far = is_zoned(state) and len(zones_of(state, (state.primary, *state.unlocked_acknowledgers))) > 1
+    return state.settings.durability_policy == "available" or has_far
 
 
 def can_commit(state: ClusterState, members: Collection[str]) -> bool:

@@ -11,6 +11,7 @@ from typing import Final
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.zones import is_zoned
 from raftctl.planner.high_water import has_promoted_since
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
@@ -71,7 +72,10 @@ class _Kept:
         self.closed.note(report.mysql.state is MySQLState.JOINING and not has_moved, now)
         # Crash recovery commits what nobody has acknowledged. The first commit after it vouches for all that.
         is_open = report.mysql.state is self.report.mysql.state is MySQLState.PRIMARY
-        counts = is_open and (has_moved or seen.uptime_seconds >= RECOVERED_SECONDS)
+        # The same holds for a passive replica that was promoted with more than the required GTIDs (rule R20).
+        executed = seen.gtid_executed
+        has_tail = is_zoned(state) and not executed <= state.required_gtids | executed.restrict(seen.server_uuid)
+        counts = is_open and (has_moved or (seen.uptime_seconds >= RECOVERED_SECONDS and not has_tail))
         if counts and (self.committed <= seen.gtid_executed or has_promoted_since(state, self.committed_in)):
             self.committed, self.committed_in = seen.gtid_executed, (state.incarnation, state.epoch)
 

@@ -195,9 +195,9 @@ def _wait_for_more(
 
 
 def _zone_matters(state: ClusterState, view: ClusterView, member: str, target: str) -> bool:
-    """Whether a replica is worth a short wait: it is passive, or in a better zone than `target`."""
+    """Whether a replica is worth a short wait: `durability: zone` may need it, or its zone is the better one."""
     is_better = len(zones_of(state, (member, target))) > 1 and rank(state, member) < rank(state, target)
-    return (is_better or member in state.passive) and not _has_just_left(state, view, member)
+    return (is_better or is_zoned(state)) and not _has_just_left(state, view, member)
 
 
 def _has_just_left(state: ClusterState, view: ClusterView, member: str) -> bool:

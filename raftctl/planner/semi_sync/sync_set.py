@@ -19,7 +19,7 @@ from raftctl.cluster.durability import may_lower_acks, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_too_near, is_zoned
+from raftctl.cluster.zones import is_too_near, is_zoned, zones_of
 from raftctl.planner.view import ClusterView, receives
 
 Change = Lockout | ShrinkSyncSet | Admit | GrowSyncSet | ChangeAcks
@@ -111,7 +111,10 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     While this replica is allowed to acknowledge writes, a failover might have to wait for it."""
     seen = view.members.get(member)
     receiving_age = seen.receiving_age if seen else float("inf")
-    if min(receiving_age, view.waited_seconds) < GRACE_SECONDS:
+    # Each decision restarts the grace, but the members of a lost zone do not get it one after the other.
+    zone = state.members[member].zone
+    is_next = zone and zone in zones_of(state, state.locked) and view.up(state, member) is None
+    if min(receiving_age, view.listening_seconds if is_next else view.waited_seconds) < GRACE_SECONDS:
         return None
     if len(able_without(state, view, member)) < state.required_acks and not _may_lower(state, view):
         # Writes wait for this member already, so removing it helps only if a rebuild can then begin.
@@ -207,7 +210,7 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
     leavers = tuple(m for m in state.sync_set if m in state.locked)
     rest = state.unlocked_acknowledgers
     lowered = may_lower_acks(state)
-    acks = min(state.required_acks, wanted_acks(state, (state.primary, *rest))) if lowered else state.required_acks
+    acks = min(state.required_acks, _wanted(state, rest)) if lowered else state.required_acks
     report = view.report(state, state.primary)
     if report is None or report.version != state.version or not set(leavers) <= set(report.locked):
         return None
@@ -266,7 +269,7 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     applies it. An increase raises `source_acks` first, and `required_acks` only when that many replicas
     have every earlier write."""
     k, waits = state.required_acks, state.source_acks
-    wanted = _wanted(state)
+    wanted = _wanted(state, state.acknowledgers)
     replicas = state.unlocked_acknowledgers
     if wanted < waits:
         lower = min(k, wanted)
@@ -379,11 +382,13 @@ def _far(state: ClusterState, view: ClusterView) -> list[str]:
     return [m for m in able if not is_too_near(state, m, state.primary) and not state.is_to_go(m)]
 
 
-def _wanted(state: ClusterState) -> int:
-    """Return the k to go for. A higher one stays until the primary's zone has stopped acknowledging."""
-    wanted = wanted_acks(state, (state.primary, *state.acknowledgers))
-    is_mixed = len({is_too_near(state, m, state.primary) for m in state.acknowledgers}) > 1
-    return max(wanted, state.required_acks) if is_mixed else wanted
+def _wanted(state: ClusterState, replicas: tuple[str, ...]) -> int:
+    """Return the k for these acknowledging replicas. It does not fall to what the primary's zone alone can give."""
+    wanted = wanted_acks(state, (state.primary, *replicas))
+    near = sum(is_too_near(state, m, state.primary) for m in replicas)
+    if near and (state.settings.durability_policy == "strict" or near < len(replicas)):
+        return max(wanted, min(state.required_acks, near + 1))
+    return wanted
 
 
 def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
@@ -406,7 +411,7 @@ def _activate(state: ClusterState, view: ClusterView) -> GrowSyncSet | None:
 def _why_active(state: ClusterState, view: ClusterView, member: str) -> str:
     if not is_zoned(state):
         # Raise k first if the others suffice. Else a write could be neither in two zones nor on enough replicas.
-        is_rising = state.required_acks < wanted_acks(state, state.sync_set) <= len(_far(state, view))
+        is_rising = state.required_acks < wanted_acks(state, state.sync_set) <= len(state.unlocked_acknowledgers)
         return "" if is_rising and view.waited_seconds < GRACE_SECONDS else "its zone no longer matters"
     if not is_too_near(state, member, state.primary):
         return "it is outside the primary's zone"

@@ -171,3 +171,9 @@ def test_a_firewall_between_the_zones_causes_no_failover():
     assert consider_failover(state, replace(view, members=members)) is None
     del members["db2"]
     assert isinstance(consider_failover(state, replace(view, members=members)), c.BeginFailover)
+
+
+def test_the_members_of_a_lost_zone_share_one_grace():
+    state = zoned(locked=("db3",))
+    view = a_view(state, missing=("db3", "db4"), version_seconds=0.1)
+    assert applied(state, maintain(state, view)).passive == ()
