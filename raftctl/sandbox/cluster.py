@@ -23,7 +23,8 @@ from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import parse_inventory
-from raftctl.inventory.relations import even_number
+from raftctl.inventory.model import ClusterInventory
+from raftctl.inventory.relations import even_number, require_layout
 from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
@@ -228,18 +229,20 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
             layouts.save(directory, changed)
         return _sandbox(directory, changed)
     layout = layouts.plan(directory, shape)
-    _check_settings(directory, layout)
+    cluster = _check_settings(directory, layout)
     if complaint := even_number(shape.nodes + shape.witnesses):
         raise UsageError(f"a new cluster cannot have {complaint}", hint=f"use --witnesses {shape.witnesses + 1}")
+    require_layout(cluster)
     sandbox = _sandbox(directory, layout)
     layouts.save(directory, layout)
     return sandbox
 
 
-def _check_settings(directory: Path, layout: Layout) -> None:
+def _check_settings(directory: Path, layout: Layout) -> ClusterInventory:
     """Refuse a wrong setting, or a wrong file that one names, before anything is written."""
     cluster = parse_inventory(layouts.inventory(directory, layout).encode(), directory / "inventory.yaml").cluster()
     settings_for(cluster, None)
+    return cluster
 
 
 @contextlib.contextmanager

@@ -273,7 +273,8 @@ def _zone_rounds(seed: int, targets: tuple[Target, ...], *, toggles: bool) -> It
         if toggles and choose.random() < DURABILITY_OFF_SHARE:
             faults.insert(0, fault(Kind.DURABILITY_OFF))
             last.insert(0, trial())
-        yield [trial(), Round(tuple(faults), choose.uniform(0, HOLD_SECONDS), until_healthy=False, calm=0.0), *last]
+        mixed = Round(tuple(faults), choose.uniform(0, HOLD_SECONDS), until_healthy=False, calm=0.0)
+        yield [trial(), trial(), mixed, *last]
 
 
 def _death_rounds(seed: int) -> Iterator[Round]:

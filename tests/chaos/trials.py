@@ -111,12 +111,13 @@ class Trials:
         self.held.append(self._watch(trial, math.inf))  # the end of the run must not hide a false claim
 
     def _await_zone_claim(self, loss: Fault, until: float) -> tuple[Claim, ClusterStatus]:
-        """Return as soon as `status -o json` says that the fault's zone can be lost, at the latest at `until`."""
+        """Return as soon as status says that the fault's zone can be lost, at the latest at `until`.
+
+        On a busy machine, the command is too slow to catch that moment. So most trials call the function behind it."""
+        ask = self._printed_status if loss.draw * 1000 % 1 < 0.3 else self._stage.status
         denied: set[str] = set()
         while True:
-            asked_at, printed = time.monotonic(), self._stage.raftctl("status", "-o", "json")
-            assert printed.stdout, printed
-            status = from_json(printed.stdout.encode(), ClusterStatus)
+            asked_at, status = time.monotonic(), ask()
             zone, claimed = self._nemesis.zone_for(loss, status), outcome.losable_zones(status)
             if zone in claimed or time.monotonic() > until:
                 break
@@ -131,6 +132,11 @@ class Trials:
             is_fresh=zone in denied,
         )
         return claim, status
+
+    def _printed_status(self) -> ClusterStatus:
+        printed = self._stage.raftctl("status", "-o", "json")
+        assert printed.stdout, printed
+        return from_json(printed.stdout.encode(), ClusterStatus)
 
     def outlast(self, fault: Fault) -> None:
         """Leave programs of raftctl dead until a stop of writes after two leases would show."""

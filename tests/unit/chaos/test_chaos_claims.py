@@ -7,7 +7,7 @@ import pytest
 
 from tests.chaos.checker import Sighting
 from tests.chaos.claims import Claim, Judged, Trial, check_claims
-from tests.chaos.journal import Happened, Operation, Outcome, Work
+from tests.chaos.journal import HEALED, Happened, Operation, Outcome, Work
 
 replace = msgspec.structs.replace
 
@@ -100,3 +100,33 @@ def test_a_trial_that_the_end_of_the_run_cuts_short_is_not_judged() -> None:
 def test_a_claim_is_judged_only_if_nothing_else_happened(at: float, unsettles: float, disturbs: bool) -> None:
     expected = (0, Judged(trials=1, disturbed=1)) if disturbs else (1, Judged(trials=1, tolerated=1))
     assert judge(TRIAL, deed=Happened(at=at, what="filter", unsettles=unsettles)) == expected
+
+
+ZONE_CLAIM = Claim(at=10.0, health="degraded", failures_tolerated=0, at_risk=None, can_be_lost=True)
+ZONE_TRIAL = replace(TRIAL, claim=ZONE_CLAIM, victim="a", zone_members=("db1", "db3"), cut_off=False)
+
+
+def test_a_true_claim_about_a_zone_is_counted() -> None:
+    trial = replace(ZONE_TRIAL, claim=replace(ZONE_CLAIM, is_fresh=True), timed_out=False)
+    assert judge(trial, BEFORE, AFTER) == (0, Judged(trials=1, zones=1, fresh_zones=1))
+
+
+@pytest.mark.parametrize("change", [{"member": "db3"}, {"ended": 101.0}, {"outcome": Outcome.UNKNOWN}])
+def test_writes_must_go_on_outside_a_zone_while_it_is_lost(change: dict[str, object]) -> None:
+    assert judge(ZONE_TRIAL, BEFORE, replace(AFTER, **change)) == (1, Judged(trials=1, zones=1))
+
+
+def test_no_acknowledged_write_may_be_lost_with_a_zone() -> None:
+    trial = replace(ZONE_TRIAL, sighting=Sighting(member="db2", since=16.0, numbers=[2]))
+    assert judge(trial, BEFORE, AFTER) == (1, Judged(trials=1, zones=1))
+
+
+def test_what_status_says_of_one_member_is_no_claim_about_a_zone() -> None:
+    trial = replace(ZONE_TRIAL, claim=replace(CLAIM, can_be_lost=False))
+    assert judge(trial, BEFORE) == (0, Judged(trials=1, unclaimed_zones=1))
+
+
+def test_a_recovery_does_not_excuse_a_false_claim_about_a_zone() -> None:
+    healed = Happened(at=9.9, what=HEALED, unsettles=2.5)
+    assert judge(ZONE_TRIAL, deed=healed) == (1, Judged(trials=1, zones=1))
+    assert judge(ZONE_TRIAL, deed=replace(healed, what="kill host")) == (0, Judged(trials=1, disturbed=1))

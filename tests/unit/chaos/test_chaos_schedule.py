@@ -8,7 +8,7 @@ from collections.abc import Collection
 from raftctl.sandbox.cluster import Target
 from tests.chaos.habits import STEPS
 from tests.chaos.nemesis import DEEDS
-from tests.chaos.schedule import ALL_THE_TIME, NEED_CALM, Habit, Kind, Round, Whom, schedule
+from tests.chaos.schedule import ALL_THE_TIME, NEED_CALM, ZONE_LOSSES, Habit, Kind, Round, Whom, schedule
 
 
 def rounds(seed: int, count: int, habits: Collection[Habit] = tuple(Habit)) -> list[Round]:
@@ -20,7 +20,7 @@ def test_a_seed_has_one_schedule() -> None:
 
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
-    plans = itertools.islice(schedule(1, power_cuts=True, vip=True, backups=True), 800)
+    plans = itertools.islice(schedule(1, power_cuts=True, vip=True, backups=True, zones=True, zone_durability=True), 2000)
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind) == set(DEEDS)
 
 
@@ -29,6 +29,15 @@ def test_power_cuts_only_add_rounds() -> None:
     others = [plan for plan in plans if plan.faults[0].kind not in (Kind.BLACKOUT, Kind.POWER_CYCLE)]
     assert 50 < len(others) < 90
     assert others == rounds(1, len(others))
+
+
+def test_zones_only_add_rounds() -> None:
+    plans = list(itertools.islice(schedule(1, habits=tuple(Habit), zones=True), 300))
+    others = [plan for plan in plans if not any(fault.kind in ZONE_LOSSES for fault in plan.faults)]
+    assert len(others) > 40
+    assert others == rounds(1, len(others))
+    assert {plan.faults[-1].kind for plan in plans if plan.of_zone} == set(ZONE_LOSSES)
+    assert not {fault.kind for plan in plans for fault in plan.faults} & {Kind.DURABILITY_OFF, Kind.DURABILITY_ON}
 
 
 def test_backups_only_put_a_fault_before_those_of_a_round() -> None:
