@@ -37,7 +37,7 @@ def turns_zone(state: ClusterState, durability: str) -> bool:
 
 
 def policy_for(state: ClusterState, durability: str) -> str:
-    """Return the policy after a change to `durability`. With `zone`, it follows its default unless somebody chose it."""
+    """Return the policy after a change to `durability`. With `zone`, it follows its default unless it was chosen."""
     if turns_zone(state, durability) and not _is_policy_chosen(state):
         return default_policy(durability, _lasting(state))
     return state.settings.durability_policy

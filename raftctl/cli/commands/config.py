@@ -334,12 +334,19 @@ def _check_timers(state: ClusterState, wanted: Settings) -> None:
 
 
 def _state(cluster: Cluster, options: Options) -> ClusterState:
-    """Return the cluster state from the first member to answer. Raises NoQuorumError."""
-    from raftctl.cluster.facts import MemberFacts
+    """Return the cluster state from the first member to answer. Raises NoQuorumError.
 
-    now = cluster.status(options.timeout)
-    facts = cluster.api.fetch(cluster.in_order(now), "/v1/member", options.timeout or DECISION_SECONDS, MemberFacts)
-    return facts.state
+    It has the history only if there are zones, whose settings depend on it."""
+    from msgspec.structs import replace
+
+    from raftctl.cluster.facts import MemberFacts
+    from raftctl.cluster.state import HistoryEntry
+
+    members, seconds = cluster.in_order(cluster.status(options.timeout)), options.timeout or DECISION_SECONDS
+    state = cluster.api.fetch(members, "/v1/member", seconds, MemberFacts).state
+    if not any(member.zone for member in state.members.values()):
+        return state
+    return replace(state, history=tuple(cluster.api.fetch(members, "/v1/history", seconds, list[HistoryEntry])))
 
 
 def _group_settings(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, str]]:

@@ -34,6 +34,7 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
 
     Example: raftctl restart --dry-run
     """
+    from raftctl.cli.commands.config import prefer_again, switches_back
     from raftctl.client.cluster import open_cluster
     from raftctl.client.lookup import require_operator
     from raftctl.operations.restart import RollingRestart
@@ -52,10 +53,14 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
             return
         for caution in rolling.warnings if yes else ():  # --yes shows no plan
             warn(caution)
+        # Its switchover counts as a person's, so the leader does not switch back before the end.
+        returns = rolling.primary in rolling.left and switches_back(cluster, options)
         began, before = time.monotonic(), rolling.primary
         try:
             with shown() as progress:
                 runner.run(steps, progress)
+            if returns:
+                prefer_again(cluster, options)
         except KeyboardInterrupt:
             interrupted = RaftctlError("interrupted; a restart or switchover that has begun goes on")
             _add_way_on(interrupted, rolling, options)

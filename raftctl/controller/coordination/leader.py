@@ -150,7 +150,9 @@ class Leader:
         """Store a member's report. If allowed, return a lease: the primary's time-limited right to write (rule R7)."""
         state, now, before = self._log.state, self._clock(), self.book.latest(report.member)
         self.book.add(report, state, now)
-        if self._leads and (before is None or self._is_news(before, report)):
+        # Nothing urgent depends on a member without a vote, and there may be many. The next round serves them.
+        is_urgent = report.member not in state.members or state.members[report.member].vote
+        if self._leads and is_urgent and (before is None or self._is_news(before, report)):
             self.poke()
         if not self.is_current or report.member not in (state.primary, state.previous_primary):
             return None

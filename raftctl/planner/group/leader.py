@@ -224,8 +224,8 @@ def _has_just_returned(state: ClusterState, view: ClusterView) -> bool:
 
     If so, the network may be back, and the leader should wait for the primary's report. Continuing with
     the same primary takes 4 s. Promoting the secondary takes 50 to 75 s (measured)."""
-    heard = [view.members[m].heard_seconds for m in state.members if view.report(state, m)]
-    return min(heard) < state.settings.silence_deadline
+    heard = [view.members[m].heard_seconds for m in state.voting_members if view.report(state, m)]
+    return min(heard, default=float("inf")) < state.settings.silence_deadline
 
 
 def _has_all_writes(state: ClusterState, view: ClusterView, survivor: str) -> bool:
