@@ -259,7 +259,8 @@ def _zone_rounds(seed: int, targets: tuple[Target, ...], *, toggles: bool) -> It
 
     def fault(kind: Kind) -> Fault:
         after = choose.choice((0.0, choose.uniform(0, 0.5), choose.uniform(0, 3)))
-        return Fault(kind, _pick(choose, _WHOSE_ZONE), Target.HOST, after, choose.random())
+        whom = _pick(choose, _WHOSE_ZONE)
+        return Fault(kind, Whom.OTHER if kind is Kind.SWITCHOVER else whom, Target.HOST, after, choose.random())
 
     def trial(*before: Kind) -> Round:
         faults = tuple(map(fault, (*before, _pick(choose, ZONE_LOSSES))))

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import from_json
+from raftctl.cluster.zones import is_zoned
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus, IssueCode
@@ -18,9 +19,9 @@ from tests.chaos import outcome
 from tests.chaos.address import STOP_SECONDS, Spell, must_go_on
 from tests.chaos.claims import Claim, Trial, shows_survival
 from tests.chaos.clients import Client
-from tests.chaos.journal import DETECTED_SECONDS, Journal
+from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Journal
 from tests.chaos.nemesis import Nemesis, sleep
-from tests.chaos.schedule import BOOT_SECONDS, Fault, Kind
+from tests.chaos.schedule import BOOT_SECONDS, Fault, Kind, Whom
 from tests.support.stage import Stage
 
 RESUME_SECONDS: Final = 90.0  # more than failover.cooldown
@@ -91,10 +92,12 @@ class Trials:
         """Like `hold`, for the last fault. The others are orders to the cluster, which status must know at once."""
         *orders, loss = faults
         for order in orders:
-            if order.kind is Kind.SWITCHOVER:  # it would be refused
-                self.await_claim(until)
+            if order.kind is Kind.SWITCHOVER:
+                self._await_second_zone(until)
             self._nemesis.cause(order, self._stage.status(), unsettles=0.0)
         sleep(self._journal.harm_known_at - time.monotonic(), until)
+        if loss.whom is Whom.OTHER and loss.after:  # else it is often a zone that commits do not wait for yet
+            self._await_second_zone(until)
         claim, status = self._await_zone_claim(loss, min(until, time.monotonic() + ZONE_READY_SECONDS))
         if time.monotonic() > until or (struck := self._nemesis.cause(loss, status)) is None:
             return
@@ -108,7 +111,23 @@ class Trials:
             counts_from=counts_from,
             until=counts_from + (RESUME_SECONDS if claim.promises_writes else UNPROMISED_SECONDS),
         )
+        self._note_joins(status, trial)
         self.held.append(self._watch(trial, math.inf))  # the end of the run must not hide a false claim
+
+    def _note_joins(self, status: ClusterStatus, trial: Trial) -> None:
+        """Only `durability: zone` keeps a claim true while a replica in the primary's zone begins to acknowledge."""
+        with contextlib.suppress(RaftctlError):
+            state = self._nemesis.state()
+            joined = set(state.sync_set).intersection(trial.zone_members) - set(status.durability.sync_set or ())
+            if joined and state.required_acks and status.primary in trial.zone_members and not is_zoned(state):
+                self._journal.note("joined after the claim", ",".join(sorted(joined)), unsettles=NOTICED_SECONDS)
+
+    def _await_second_zone(self, until: float) -> None:
+        def complaint() -> str:
+            status = self._stage.status()
+            return "" if any(zone.can_be_lost and status.primary in zone.members for zone in status.zones) else "none"
+
+        outcome.wait(complaint, min(ZONE_READY_SECONDS, until - time.monotonic()))
 
     def _await_zone_claim(self, loss: Fault, until: float) -> tuple[Claim, ClusterStatus]:
         """Return as soon as status says that the fault's zone can be lost, at the latest at `until`.
