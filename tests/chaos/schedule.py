@@ -259,7 +259,8 @@ def _zone_rounds(seed: int, targets: tuple[Target, ...], *, toggles: bool) -> It
 
     def fault(kind: Kind) -> Fault:
         after = choose.choice((0.0, choose.uniform(0, 0.5), choose.uniform(0, 3)))
-        return Fault(kind, _pick(choose, _WHOSE_ZONE), Target.HOST, after, choose.random())
+        whom = _pick(choose, _WHOSE_ZONE)
+        return Fault(kind, Whom.OTHER if kind is Kind.SWITCHOVER else whom, Target.HOST, after, choose.random())
 
     def trial(*before: Kind) -> Round:
         faults = tuple(map(fault, (*before, _pick(choose, ZONE_LOSSES))))
@@ -273,7 +274,8 @@ def _zone_rounds(seed: int, targets: tuple[Target, ...], *, toggles: bool) -> It
         if toggles and choose.random() < DURABILITY_OFF_SHARE:
             faults.insert(0, fault(Kind.DURABILITY_OFF))
             last.insert(0, trial())
-        yield [trial(), Round(tuple(faults), choose.uniform(0, HOLD_SECONDS), until_healthy=False, calm=0.0), *last]
+        mixed = Round(tuple(faults), choose.uniform(0, HOLD_SECONDS), until_healthy=False, calm=0.0)
+        yield [trial(), trial(), mixed, *last]
 
 
 def _death_rounds(seed: int) -> Iterator[Round]:
