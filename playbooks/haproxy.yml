@@ -47,6 +47,7 @@
           - "--replicas-port={{ haproxy_replicas_port }}"
           - "--max-lag={{ haproxy_replica_lag_max }}"
           - "--interval={{ haproxy_interval }}{{ 'ms' if (haproxy_interval | string).isdigit() else '' }}"
+          - "--zone={{ haproxy_zone | default('') }}"  # a variable of each host: the zone whose replicas get its reads
           - "--directory={{ haproxy_directory }}"
       loop: "{{ ansible_inventory_sources }}"  # one of them has the cluster
       register: generating

@@ -6,10 +6,12 @@ import dataclasses
 import hashlib
 import re
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.names import is_valid, join_address
+from raftctl.cluster.zones import by_zone
 from raftctl.errors import UsageError
 from raftctl.inventory.model import ClusterInventory
 
@@ -40,6 +42,7 @@ class Proxy:
     interval_seconds: float
     authority: Path
     script: Path
+    zone: str = ""  # whose replicas get the reads while one of them works
 
 
 def configuration(cluster: ClusterInventory, proxy: Proxy) -> str:
@@ -47,7 +50,8 @@ def configuration(cluster: ClusterInventory, proxy: Proxy) -> str:
     name, hosts = cluster.name, [host for host in cluster.hosts if host.has_mysql]
     primary, replicas = _binds(proxy)
     inner = _inner_address(proxy)
-    servers = "\n".join(f"    server {host.name} {join_address(host.address, host.mysql_port)}" for host in hosts)
+    lines = {host.name: f"    server {host.name} {join_address(host.address, host.mysql_port)}" for host in hosts}
+    servers = "\n".join(lines.values())
     controllers = "\n".join(f"    server {host.name} {host.member.api}" for host in hosts)
     wait, lag = _milliseconds(proxy.interval_seconds), _milliseconds(proxy.lag_seconds_max)
     return f"""\
@@ -84,7 +88,7 @@ listen {name}-replicas
     balance leastconn
     use_backend {name}-primary if {{ nbsrv({name}-replicas) eq 0 }}
     default-server disabled
-{servers}
+{_readers(cluster, proxy, lines)}
 
 # The script's way to the controllers.
 listen {name}-controllers
@@ -105,11 +109,12 @@ listen {name}-controllers
 def with_health_checks(cluster: ClusterInventory, proxy: Proxy) -> str:
     """Return a configuration that needs no script, for HAProxy 2.2 and newer. Raises UsageError."""
     name, (primary, replicas) = cluster.name, _binds(proxy)
-    servers = "\n".join(
-        f"    server {host.name} {join_address(host.address, host.mysql_port)} check port {host.api_port}"
+    lines = {
+        host.name: f"    server {host.name} {join_address(host.address, host.mysql_port)} check port {host.api_port}"
         for host in cluster.hosts
         if host.has_mysql
-    )
+    }
+    servers = "\n".join(lines.values())
     checks = f"inter {_milliseconds(proxy.interval_seconds)} fall 2 rise 1 on-marked-down shutdown-sessions"
     return f"""\
 # HAProxy for the MySQL cluster {name}, written by `raftctl generate haproxy --health-checks`.
@@ -141,8 +146,21 @@ listen {name}-replicas
     balance leastconn
     use_backend {name}-primary if {{ nbsrv({name}-replicas) eq 0 }}
     http-check send meth GET uri /replica?lag={_milliseconds(proxy.lag_seconds_max)}
-{servers}
+{_readers(cluster, proxy, lines)}
 """
+
+
+def _readers(cluster: ClusterInventory, proxy: Proxy, lines: Mapping[str, str]) -> str:
+    """Return the servers of the replicas' port. `lines` has one for each member with MySQL. Raises UsageError."""
+    if not proxy.zone:
+        return "\n".join(lines.values())
+    zones = by_zone(host.member for host in cluster.hosts if host.has_mysql)
+    if proxy.zone not in zones:
+        hint = f"give --zone one of {', '.join(zones)}" if zones else "set raftctl_zone for the hosts in the inventory"
+        raise UsageError(f"{cluster.name} has no MySQL server in zone {proxy.zone!r}", hint=hint)
+    servers = (line if name in zones[proxy.zone] else f"{line} backup" for name, line in lines.items())
+    comment = "    # The other zones share the reads while no replica in this one can serve them."
+    return "\n".join((comment, "    option allbackups", *servers))
 
 
 def _binds(proxy: Proxy) -> tuple[str, str]:

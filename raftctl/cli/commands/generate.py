@@ -39,6 +39,7 @@ def _copy_of_authority(cluster: ClusterInventory, directory: Path) -> Path:
 
 _BIND_HELP = "Where HAProxy listens; '*' is every IPv4 address."
 _LAG_HELP = "Replicas with more lag get no reads [default: 10s]."
+_ZONE_HELP = "Send reads to the replicas in this zone, and to the others only while none of these works."
 _INTERVAL_HELP = "How often to ask each controller while nothing changes [default: 500ms]."
 _CHECKS_HELP = "For HAProxy 2.2 to 2.4, or without Lua: poll with health checks. A change then takes a second longer."
 _DIRECTORY_HELP = "For a service or another machine: where you will copy the two files that the configuration needs."
@@ -55,6 +56,7 @@ def haproxy(
     primary_port: Annotated[int, _port("--primary-port", "The port that leads to the primary.")] = 6446,
     replicas_port: Annotated[int, _port("--replicas-port", "The port that leads to the replicas.")] = 6447,
     lag: Annotated[float | None, typer.Option("--max-lag", metavar="DURATION", parser=_lag, help=_LAG_HELP)] = None,
+    zone: Annotated[str, typer.Option("--zone", metavar="NAME", help=_ZONE_HELP, show_default=False)] = "",
     interval: Annotated[
         float | None, typer.Option("--interval", metavar="DURATION", parser=seconds, help=_INTERVAL_HELP)
     ] = None,
@@ -90,6 +92,7 @@ def haproxy(
         interval_seconds=interval or 0.5,
         authority=authority,
         script=script,
+        zone=zone,
     )
     text = (with_health_checks if health_checks else configuration)(with_known_ports(cluster), proxy)
     files = {"authority": (own_authority, authority), "script": (SCRIPT, script)}
