@@ -4,6 +4,7 @@
     all data                           CLONE                                   clone.py
     prepared XA transactions           XA ROLLBACK, during that CLONE          clone.py
     the relay log                      RESET REPLICA; a change of the source   replica.py, existing_setup.py
+    the relay log from before a CLONE  RESET REPLICA                           clone.py
     the end of the binary log          truncating the file                     unacknowledged.py
     binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replica.py
     expired, archived binary logs      PURGE BINARY LOGS                       expiry.py

@@ -41,7 +41,7 @@ def _survived(state: ClusterState) -> dict[int, GTIDSet]:
 
 def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) -> Order:
     executed = _executed(state, reports)
-    archivers = _with_backups([state.primary, *_whole_replicas(state, reports)], reports)
+    archivers = _with_backups([state.primary, *whole_replicas(state, reports)], reports)
     duties = {Duty.BASE} if base_member(state, reports) == me else set()
     for name, told in archivers.items():
         if name == me:
@@ -86,7 +86,7 @@ def base_member(state: ClusterState, reports: Reports) -> str:
 
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
     """The primary comes in only if no replica does, and none may need it as a donor: it gives one CLONE at a time."""
-    replicas = _whole_replicas(state, reports)
+    replicas = whole_replicas(state, reports)
     is_settled = all(report.mysql is None or report.mysql.state in _NEEDS_NO_DONOR for report in reports.values())
     if replicas or not is_settled or state.rebuilds or state.joining or _executed(state, reports) is None:
         return replicas
@@ -98,7 +98,7 @@ def _with_backups(names: list[str], reports: Reports) -> dict[str, BackupReport]
     return {name: told for name in names if name in reports and (told := reports[name].backup)}
 
 
-def _whole_replicas(state: ClusterState, reports: Reports) -> list[str]:
+def whole_replicas(state: ClusterState, reports: Reports) -> list[str]:
     """Return the replicas whose rows are the primary's. Those that are least likely to be promoted come first."""
 
     def is_whole(report: MemberReport) -> bool:

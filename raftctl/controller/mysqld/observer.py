@@ -48,6 +48,7 @@ class Observer:
     endpoint: Endpoint
     patience: Callable[[], float]
     with_group: Callable[[], bool] = lambda: False
+    prepare: Callable[[Connection], None] = lambda _: None  # runs before each look at mysqld
     clock: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:
@@ -118,6 +119,7 @@ class Observer:
             return self._look(self._conn)
 
     def _look(self, conn: Connection) -> MySQLObservation:
+        self.prepare(conn)
         # Read the group's view before read_only: a server first leaves its group, and then becomes read-only.
         group = read_view(conn) if self.with_group() else None
         seen = self._purged.observe(conn)

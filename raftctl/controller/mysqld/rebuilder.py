@@ -40,10 +40,18 @@ from raftctl.mysql.blockers import free_clone
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import NotVerified
 from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
-from raftctl.mysql.replication.clone import DROP_DATA, CloneProgress, discard_prepared_xa
+from raftctl.mysql.replication.clone import (
+    DROP_DATA,
+    CloneProgress,
+    clone_progress,
+    discard_prepared_xa,
+    forget_copied_channel,
+)
+from raftctl.planner.donors import near_donor, neighbours
 from raftctl.planner.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.waiting import POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)
 
@@ -58,6 +66,8 @@ STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data 
 BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this server
 RETRY_SECONDS: Final = 5.0  # doubles after each failed attempt
 RETRY_SECONDS_MAX: Final = 300.0
+NEIGHBOUR_SECONDS: Final = 5.0  # for a replica in this zone to report that it has applied what the primary has
+RESET_SECONDS: Final = 30.0
 _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
 _WITH_DONOR: Final = frozenset({_CONNECT, "FILE COPY", "PAGE COPY", "REDO COPY"})
 
@@ -84,6 +94,7 @@ class CloneWatch:
         self.why = ""
         self.began = 0.0
         self.not_before = 0.0
+        self.replica_epoch = 0  # see `Mark`
         self._attempts = 0
         self._adopted = False  # an earlier process of the controller began the running CLONE
         self._sent = False  # before that, the transactions that only this member has are being saved
@@ -111,6 +122,7 @@ class CloneWatch:
 
         If the previous CLONE has not been verified yet, treat it as failed. Raises OSError."""
         self.donor, self.why, self.began = donor, why, now
+        self.replica_epoch = 0
         if self.is_marked:
             self._save(Mark(donor))
         self.running, self._sent = True, False
@@ -127,6 +139,7 @@ class CloneWatch:
             self.running = self._adopted = runs
         elif runs and not self.running and (mark := self._load()):
             self.running = self._adopted = self._sent = True
+            self.replica_epoch = mark.replica_epoch
             if not self.donor:
                 self.donor, self.why, self.began = mark.donor, "the controller has restarted meanwhile", now
             self._progress, self._progress_at = None, now
@@ -144,8 +157,23 @@ class CloneWatch:
 
         `before`: the start time of the previous CLONE. raftctl uses it to ignore the result of that CLONE."""
         mark = self._load() or Mark(self.donor)
-        self._save(msgspec.structs.replace(mark, before=before, starts=0))
+        self._save(msgspec.structs.replace(mark, before=before, starts=0, replica_epoch=self.replica_epoch))
         self._sent = True
+
+    def clean_copy(self, conn: Connection) -> None:
+        """Remove the channel that came with a replica's data, or else give the copy up. Raises MySQLError.
+
+        Runs on the observer's thread, until the copy is verified."""
+        if (mark := self._mark) is None or not mark.replica_epoch:
+            return
+        progress = clone_progress(conn)
+        if progress is not None and progress.state == "Completed" and progress.began != mark.before:
+            try:
+                forget_copied_channel(conn, timeout=RESET_SECONDS)
+            except MySQLError:
+                with contextlib.suppress(OSError):
+                    self._save(Mark(mark.donor))
+                raise
 
     def state(self, progress: CloneProgress | None, *, sound: bool | None) -> Copy:
         """Return the state of the data that the last CLONE has left on this mysqld.
@@ -211,6 +239,7 @@ class Rebuilder:
     _task: asyncio.Task[None] | None = dataclasses.field(default=None, init=False)  # keeps the task alive
     _aborted: str | None = dataclasses.field(default=None, init=False)  # why mysqld was killed during this attempt
     _blocked: str | None = dataclasses.field(default=None, init=False)  # why blockers could not be ended
+    _tried_neighbour: bool = dataclasses.field(default=False, init=False)  # since this member last replicated
     _freed_at: float = dataclasses.field(default=float("-inf"), init=False)
 
     @property
@@ -241,12 +270,14 @@ class Rebuilder:
             if clearance is None:
                 await self._restart_to_keep()
                 return
+            if near := await self._near_donor(action.donor, epoch):
+                self.clone_watch.donor, self.clone_watch.replica_epoch, self._tried_neighbour = near, epoch, True
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
-            await self._act(self.executor.rebuild, action.donor, clearance)
+            await self._act(self.executor.rebuild, self.clone_watch.donor, clearance)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
                 raise MySQLError(self._aborted)
         except (MySQLError, HostError, OSError) as error:
-            failure = f"CLONE from {action.donor}: {error}"
+            failure = f"CLONE from {self.clone_watch.donor}: {error}"
             self.clone_watch.failed(self.context.clock())
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
@@ -258,6 +289,19 @@ class Rebuilder:
         finally:
             self.clone_watch.running = False
             self.ended(failure)
+
+    async def _near_donor(self, primary: str, epoch: int) -> str:
+        """Return a replica to copy instead of `primary`, or "". Whatever fails with one, the primary comes next."""
+        context = self.context
+        if self._tried_neighbour or self.clone_watch.is_marked or not neighbours(context.log.state, context.me):
+            return ""
+        held, deadline = await context.held_by(primary, for_clone=True), Deadline(NEIGHBOUR_SECONDS)
+        while (state := context.log.state).epoch == epoch:
+            reports = {name: report for name, report in context.reports().items() if context.hears(name)}
+            if (near := near_donor(state, context.me, reports, held)) or deadline.has_passed:
+                return near
+            await asyncio.sleep(POLL_SECONDS)
+        raise MySQLError("the primary has changed")
 
     async def _act(self, step: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self.acting, step, *arguments)
@@ -346,7 +390,11 @@ class Rebuilder:
             took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
             why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
             self.context.history.add(Event.REBUILT, why, epoch=state.epoch)
-        why = clone_watch.is_futile(state.primary if confirmed else "", clone, now)
+        if self._tried_neighbour and copy is Copy.NONE and not self.running and self._replicates():
+            self._tried_neighbour = False
+        why = clone_watch.is_futile(state.primary if confirmed and not clone_watch.replica_epoch else "", clone, now)
+        if confirmed and clone_watch.running and 0 < clone_watch.replica_epoch != state.epoch:
+            why = "the primary changes, and the donor may have writes that the next one lacks"
         if confirmed and clone_watch.running and self._group_needs_report(state):
             why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
         if why:
@@ -360,6 +408,11 @@ class Rebuilder:
         elif now - self._freed_at >= BLOCKED_SECONDS:
             await self._free(state.epoch)
         return copy
+
+    def _replicates(self) -> bool:
+        report = self.context.reports().get(self.context.me)
+        is_replica = report is not None and report.mysql is not None and report.mysql.state is MySQLState.REPLICA
+        return is_replica and self.context.me not in self.context.log.state.rebuilds
 
     async def _free(self, epoch: int) -> None:
         """End what blocks the CLONE on this server. The donor's sessions and transactions are never touched."""

@@ -110,6 +110,7 @@ class MysqldReconciler:
             endpoint=context.endpoint,
             patience=lambda: log.state.settings.silence_deadline,
             with_group=lambda: log.state.engine is Engine.GROUP,
+            prepare=self._clone_watch.clean_copy,
             clock=context.clock,
         )
         self._holdings_lock = asyncio.Lock()

@@ -1,7 +1,6 @@
 """Replace a server's data with a copy from another server (the CLONE plugin).
 
-Clone from a primary, not from a replica. From a replica, CLONE copies the replication channel but not the relay logs.
-MySQL 9.7.4 may then crash once (std::bad_alloc) when a query reads the replication tables of performance_schema.
+From a replica, CLONE copies the replication channel but not the relay logs: see `forget_copied_channel`.
 
 Manual: https://dev.mysql.com/doc/refman/8.4/en/clone-plugin-remote.html"""
 
@@ -111,6 +110,14 @@ def _reopen(conn: Connection) -> None:
     if conn.is_open:
         conn.execute("SET GLOBAL transaction_read_only = OFF, GLOBAL super_read_only = ON", timeout=_STATEMENT_SECONDS)
         conn.execute("SET GLOBAL offline_mode = OFF", timeout=_STATEMENT_SECONDS)
+
+
+def forget_copied_channel(conn: Connection, *, timeout: float) -> None:
+    """After a completed CLONE from a replica, remove the channel before anything looks at it.
+
+    It has the donor's account, whose lock would not keep this member out (rule R6), and the donor's positions in this
+    server's old relay log. MySQL 9.7.4 may also crash (std::bad_alloc) if a query reads it in performance_schema."""
+    erase(conn, clear(NOTHING), "RESET REPLICA ALL FOR CHANNEL ''", timeout=timeout)  # the CLONE's clearance covers it
 
 
 def clone_progress(conn: Connection) -> CloneProgress | None:

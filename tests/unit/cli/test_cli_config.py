@@ -1,4 +1,4 @@
-"""`config set acknowledge_from`: the plan, the refusals, and the wait for the replicas."""
+"""`config set` for `acknowledge_from` and for zones: the plan, the refusals, and the wait for the replicas."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from tests.support.builders.member_facts import healthy, replace, with_mysql, with_state
+from raftctl.cluster.state import HistoryEntry
+from tests.support.builders.member_facts import cluster_state, healthy, replace, with_mysql, with_state
 
 DISK = healthy()
 SETTINGS = DISK["db1"].state.settings
@@ -64,3 +65,49 @@ def test_a_repeated_change_to_disk_looks_at_the_replicas_again(orders, raftctl, 
     orders.serve(now | {"db3": with_mysql(now["db3"], replace(mysql, observation=unsynced))})
     said = json.loads(raftctl("config", "set", setting, "--timeout", "2s", "-o", "json").stdout)
     assert (said["changed"], said["not_yet_synced"]) == (False, late)
+
+
+def serve_zones(orders, zones="aabbc", *, changes=(), release="1.2.0", **settings):
+    """Only the log has these zones: the inventory has none."""
+    state = cluster_state(data=("db1", "db2", "db3", "db4"), witnesses=("w1",), required_acks=2)
+    members = {name: replace(one, zone=zone) for (name, one), zone in zip(state.members.items(), zones, strict=True)}
+    state = replace(state, members=members, settings=replace(state.settings, **settings))
+    orders.serve(running(healthy(state=state), **dict.fromkeys(members, release)))
+    history = [HistoryEntry(1, 0, "change-settings", 1, "dba", detail=detail) for detail in changes]
+    orders.everyone("GET /v1/history", (200, history))
+    orders.everyone("POST /v1/settings", (200, {"applied": True}))
+
+
+ZONED = {"durability": "zone", "durability_policy": "available"}
+TO_ZONE = {"durability": "majority -> zone"}
+
+
+@pytest.mark.parametrize(
+    ("before", "words", "policy"),
+    [
+        ({}, "durability=zone", "available"),
+        ({}, "durability=zone durability_policy=strict", "strict"),
+        ({"changes": [{"durability_policy": "available -> strict"}]}, "durability=zone", "strict"),
+        (ZONED | {"changes": [TO_ZONE | {"durability_policy": "strict -> available"}]}, "durability=all", "strict"),
+        (ZONED | {"changes": [TO_ZONE]}, "durability=majority", "available"),
+    ],
+)
+def test_the_policy_follows_zone_unless_it_was_chosen(orders, raftctl, before, words, policy):
+    serve_zones(orders, **before)
+    said = json.loads(raftctl("config", "set", *words.split(), "--yes", "--timeout", "3s", "-o", "json").stdout)
+    assert said["settings"]["durability_policy"] == policy
+    assert said["waits_for"], "these controllers never apply the change"
+
+
+@pytest.mark.parametrize(
+    ("before", "change", "named"),
+    [
+        ({"zones": "aabbb"}, "durability=zone", "2+2+witness"),
+        ({}, "failover.prefer_zone=c", "a, b"),
+        ({"release": "1.1.0"}, "failover.prefer_zone=a", "1.1.0"),
+    ],
+)
+def test_what_the_members_cannot_give_is_refused(orders, raftctl, before, change, named):
+    serve_zones(orders, **before)
+    done = raftctl("config", "set", change, "--yes")
+    assert (done.returncode, named in done.stderr, orders.posts()) == (1, True, [])

@@ -18,6 +18,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.messages import AskMember, decode
 from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, CloneWatch, Rebuilder
+from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable
 from raftctl.mysql.binlog.saved import Saved
 from raftctl.planner.high_water import Held
@@ -214,6 +215,52 @@ async def test_an_aborted_clone_ends_with_its_reason_and_is_not_repeated_at_once
         await rebuilder.watch(ProbeResult(1), None, state, confirmed=True)
         assert "no progress" in await asyncio.wait_for(ended.get(), 30)
         assert not rebuilder.begin(do.Rebuild("db1", "test"))
+
+
+@pytest.mark.parametrize("epochs_later", [0, 1])
+async def test_a_copy_of_a_replica_ends_with_the_epoch_and_the_primary_comes_next(
+    epochs_later: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftctl.controller.mysqld.rebuilder.neighbours", lambda *_: ["db3"])
+    monkeypatch.setattr("raftctl.controller.mysqld.rebuilder.near_donor", lambda *_: "db3")
+    state, loop, may_end, killed = a_state(), asyncio.get_running_loop(), threading.Event(), threading.Event()
+    happened: asyncio.Queue[str] = asyncio.Queue()
+
+    def clone(donor: str, _: object) -> None:
+        loop.call_soon_threadsafe(happened.put_nowait, donor)
+        may_end.wait(10)
+        raise MySQLError("refused")
+
+    executor: Any = Executor(saved="B:1-3", left="")
+    executor.rebuild = clone
+    context: Any = SimpleNamespace(
+        me="db2",
+        clock=lambda: 0.0,
+        log=SimpleNamespace(state=state),
+        held_by=lambda *_, **__: asyncio.sleep(0, gtids("A:1-200")),
+        history=SimpleNamespace(add=lambda *_, **__: None),
+        reports=dict,
+    )
+    with ThreadPoolExecutor(2) as threads:
+        rebuilder = Rebuilder(
+            context=context,
+            keeper=FullDisk(),
+            high_water=Held,
+            clone_watch=CloneWatch(tmp_path),
+            executor=executor,
+            acting=threads,
+            killing=threads,
+            kill=killed.set,
+            verdict=lambda *_: None,
+            ended=happened.put_nowait,
+        )
+        for donor in ("db3", "db1"):
+            assert rebuilder.begin(do.Rebuild("db1", "test"))
+            assert await happened.get() == donor
+            await rebuilder.watch(ProbeResult(1), None, a_state(epoch=state.epoch + epochs_later), confirmed=True)
+            assert killed.is_set() == bool(epochs_later)
+            may_end.set()
+            assert donor in await happened.get()
 
 
 async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: Any = None) -> str:

@@ -1,0 +1,159 @@
+"""The way back to the preferred zone, a group's weights, and the donor of a rebuild."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftctl.cluster.commands import BeginSwitchover
+from raftctl.cluster.facts import Fitness, MySQLState, PathFailure, Shared
+from raftctl.cluster.observation import ReplicationOptions
+from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Pause, Settings
+from raftctl.planner.donors import near_donor
+from raftctl.planner.engines import rules_for
+from raftctl.planner.group.settings import member_weight
+from raftctl.planner.reports import ReportBook
+from raftctl.planner.switch_back import is_overruled, renewal, wait_seconds
+from tests.support.builders.member_facts import cluster_state, gtids, healthy, healthy_group, replace
+
+PREFERS_A = Settings(failover_prefer_zone="a", failover_cooldown=0.0)
+
+
+def placed(state, zones, **changes):
+    members = {name: replace(one, zone=zone) for (name, one), zone in zip(state.members.items(), zones, strict=True)}
+    return replace(state, members=members, **changes)
+
+
+def mysql(report, **changes):
+    return replace(report, mysql=replace(report.mysql, **changes))
+
+
+def seen(report, **changes):
+    return mysql(report, observation=replace(report.observation, **changes))
+
+
+def down(report):
+    return mysql(report, state=MySQLState.DOWN)
+
+
+def entry(kind, *, by="raftctl", at_ms=0, **fields):
+    return HistoryEntry(1, at_ms, kind, 1, by, **fields)
+
+
+def move(old, new, by="raftctl", at_ms=0):
+    return entry("begin-switchover", by=by, before=old, member=new, at_ms=at_ms), entry("promote", after=new)
+
+
+AWAY = placed(cluster_state(), "bac", settings=PREFERS_A)  # db1 is the primary, db2 is in the preferred zone
+BACK, LEFT = move("db1", "db2"), move("db2", "db1", "dba")
+FAILED = entry("begin-failover", before="db2"), entry("promote", after="db1")
+ABORTED = BACK[0], entry("abort-switchover", after="db1")
+
+
+def switches_at(answers, member="", fault=None, during=range(200), **changes):
+    """Return the second in which the leader switches back, None if it does not."""
+    state, book = placed(answers["db1"].state, "bac", **{"settings": PREFERS_A} | changes), ReportBook(0.0)
+    for now in range(130):
+        for name, facts in answers.items():
+            report = replace(facts.report, seq=now + 1)
+            if report := fault(report) if name == member and now in during else report:
+                book.add(report, state, now)
+        view = book.view(now=now, version_since=0.0, failover_since=0.0, hung_up={})
+        if isinstance(command := rules_for(state.engine).decide(state, view).command, BeginSwitchover):
+            assert command.target == "db2"
+            return now
+    return None
+
+
+@pytest.mark.parametrize("answers", [healthy(), healthy_group()], ids=["semi-sync", "group"])
+@pytest.mark.parametrize(
+    ("case", "second"),
+    [
+        ({}, 10),
+        ({"settings": replace(PREFERS_A, failover_cooldown=60.0)}, 60),
+        ({"settings": replace(PREFERS_A, failover_automatic=False)}, None),
+        ({"settings": Settings()}, None),
+        ({"paused": Pause("", "dba", 0)}, None),
+        ({"drains": {"db2": Drain("", "dba", 0)}}, None),
+        ({"history": LEFT}, None),
+        ({"history": ABORTED}, 20),
+        ({"history": (*BACK, *FAILED) * 2}, 40),
+        ({"member": "db2", "fault": down, "during": [8]}, 19),
+        ({"member": "db2", "fault": lambda _: None, "during": range(4, 8)}, 18),
+        ({"member": "db2", "fault": lambda r: replace(r, forgot=True)}, None),
+        ({"member": "db2", "fault": lambda r: replace(r, unheard=("db3",))}, None),
+        ({"member": "db2", "fault": lambda r: seen(r, version="9.7.5")}, None),
+        ({"member": "db2", "fault": lambda r: seen(r, gtid_executed=gtids(9), gtid_received=gtids(9))}, None),
+        ({"member": "db3", "fault": lambda r: replace(r, seq=1), "during": [8]}, 18),
+        ({"member": "db3", "fault": down, "during": range(5, 40)}, 50),
+        ({"member": "db3", "fault": down}, 100),
+    ],
+)
+def test_when_the_primary_returns(answers, case, second):
+    assert switches_at(answers, **case) == second
+
+
+@pytest.mark.parametrize(
+    ("history", "overruled", "wait"),
+    [
+        (FAILED, False, 10),
+        (LEFT, True, 10),
+        (move("db2", "db1", "planned stop of db2"), False, 10),
+        ((LEFT[0], entry("abort-switchover", after="db2"), *FAILED), False, 10),
+        ((*LEFT, entry("group-elected", after="db2"), *FAILED), False, 10),
+        ((*ABORTED, *LEFT, entry("zone-preferred")), False, 10),
+        ((*LEFT, entry("change-settings", detail={"failover_prefer_zone": "c -> a"})), False, 10),
+        ((*LEFT, entry("change-settings", detail={"durability": "all -> zone"})), True, 10),
+        ((entry("force-members", by="dba", member="db1", after="db1"),), True, 10),
+        ((entry("hook", before="db1"),) * HISTORY_LIMIT, True, 10),
+        (ABORTED * 100, False, 6 * 3600),
+        ((*ABORTED, *BACK, replace(FAILED[0], at_ms=90_000_000), FAILED[1]), False, 10),
+    ],
+)
+def test_what_any_leader_reads_from_the_history(history, overruled, wait):
+    state = replace(AWAY, history=history)
+    assert (is_overruled(state), wait_seconds(state)) == (overruled, wait)
+    assert (renewal(state, by="dba") is not None) == (overruled or wait > 10)
+
+
+@pytest.mark.parametrize(
+    ("zones", "preferred", "priority", "weights"),
+    [
+        (("", "", ""), "", 7, (57, 50)),
+        ("abc", "", 7, (57, 50)),
+        ("aba", "", 0, (50, 51)),
+        ("aba", "", 7, (51, 50)),
+        ("abc", "c", 1000, (51, 52)),
+    ],
+)
+def test_a_group_elects_by_preferred_zone_then_priority_then_nearness(zones, preferred, priority, weights):
+    state = placed(cluster_state(), zones, settings=Settings(failover_prefer_zone=preferred))
+    state = replace(state, members=state.members | {"db2": replace(state.members["db2"], priority=priority)})
+    assert (member_weight(state, "db2"), member_weight(state, "db3")) == weights
+
+
+SOUND = replace(healthy()["db2"].report, fitness=Fitness(shared=Shared("9.7.4", filters=())))
+
+
+@pytest.mark.parametrize(("zones", "donor"), [("abb", "db2"), ("bbb", ""), ("abc", ""), (("a", "", ""), "")])
+def test_a_replica_is_copied_only_if_it_is_nearer(zones, donor):
+    assert near_donor(placed(cluster_state(), zones), "db3", {"db2": SOUND}, gtids(100)) == donor
+
+
+@pytest.mark.parametrize(
+    "report",
+    [
+        seen(SOUND, gtid_executed=gtids(99)),
+        seen(SOUND, gtid_executed=gtids(100) | gtids(1, server="db2")),
+        seen(SOUND, by_hand=ReplicationOptions(delay_seconds=5)),
+        seen(SOUND, donates=True),
+        mysql(SOUND, errant=gtids(1, server="db5")),
+        mysql(SOUND, harmless=gtids(1, server="db5")),
+        mysql(SOUND, damage="a page"),
+        replace(SOUND, fitness=Fitness(shared=Shared("9.7.4", filters=("replicate-do-db = x",)))),
+        replace(SOUND, failed_paths={"db2": PathFailure(0, "a schema is READ ONLY")}),
+        replace(SOUND, forgot=True),
+        replace(SOUND, epoch=3),
+    ],
+)
+def test_a_doubtful_replica_is_not_copied(report):
+    assert not near_donor(placed(cluster_state(), "abb"), "db3", {"db2": report}, gtids(100))
