@@ -286,6 +286,8 @@ def switches_back(cluster: Cluster, options: Options) -> bool:
     """Whether a zone is preferred, and no person has overruled that."""
     from raftctl.planner.switch_back import is_overruled
 
+    if not any(row.zone for row in cluster.status(options.timeout).members):
+        return False
     state = _state(cluster, options)
     return bool(state.settings.failover_prefer_zone) and not is_overruled(state)
 

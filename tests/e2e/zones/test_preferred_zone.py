@@ -6,9 +6,12 @@ import json
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import replication_user
+from raftctl.cluster.request_bodies import SettingsRequest
+from raftctl.errors import RefusedError
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.as_root import sql
@@ -61,8 +64,19 @@ def test_the_primary_returns_after_a_failover_and_when_the_zone_is_set_again(zon
         assert json.loads(zoned.raftctl("config", "show", "-o", "json").stdout)["switches_back"] is False
         assert run(zoned, "config", "set", "failover.prefer_zone=a")["changed"]
         zoned.wait(lambda now: now.primary == "db1", "the second switch back")
+        assert run(zoned, "restart", "db1")["primary"] != "db1"
+        zoned.wait(lambda now: now.primary == "db1", "the switch back after a restart")
     zoned.verify(writer)
     assert run(zoned, "config", "undo")["settings"]["failover.prefer_zone"] is None
+
+
+def test_the_leader_itself_refuses_a_zone_without_data(zoned: Stage) -> None:
+    now = zoned.wait_healthy()
+    state = facts(zoned, now.leader or "db1").state
+    body = SettingsRequest(replaces=state.settings_number, settings=replace(state.settings, failover_prefer_zone="c"))
+    with pytest.raises(RefusedError) as raised:
+        zoned.cluster.post(now, "/v1/settings", body, 30.0)
+    assert raised.value.reason == "invalid-settings"
 
 
 def test_durability_zone_is_in_force_when_the_command_returns(zoned: Stage) -> None:
