@@ -52,11 +52,12 @@ class Answer(NamedTuple):
 class CallError(Exception):
     """A call got no usable answer.
 
-    If `sent`, the request may have been carried out anyway."""
+    If `sent`, the request may have been carried out anyway. `reason`: that of the controller, if it has refused."""
 
-    def __init__(self, message: str, *, sent: bool = False) -> None:
+    def __init__(self, message: str, *, sent: bool = False, reason: str = "") -> None:
         super().__init__(message)
         self.sent = sent
+        self.reason = reason
 
 
 class ApiRefusal(msgspec.Struct, frozen=True):
@@ -156,7 +157,8 @@ class ApiClient:
         """GET `path` from one member and decode the answer as `kind`. Raises CallError."""
         answer = self.call(member, "GET", path, timeout=timeout)
         if answer.status != http.HTTPStatus.OK:
-            raise CallError(_refusal(answer).text)
+            refusal = _refusal(answer)
+            raise CallError(refusal.text, reason=refusal.reason)
         return decode(answer.body, kind)
 
     def post(self, members: Mapping[str, Member], path: str, body: object, timeout: float) -> dict[str, Any]:

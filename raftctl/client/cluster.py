@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from raftctl import tls
-from raftctl.client.api import ApiClient, NoCertificatesError, in_parallel
+from raftctl.client.api import ApiClient, CallError, NoCertificatesError, in_parallel
 from raftctl.client.dial import dial_from_host
 from raftctl.client.known_servers import known_servers, with_known_ports
 from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters, require_operator
@@ -23,7 +23,7 @@ from raftctl.cluster.state import Member, MemberRole, ServerCertificate
 from raftctl.errors import NoQuorumError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 from raftctl.status.build import build_status
-from raftctl.status.evidence import Answer, DirectAnswer
+from raftctl.status.evidence import RESTORING, Answer, DirectAnswer
 from raftctl.status.issues import contact_remark
 from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode, MemberRow
 from raftctl.waiting import Deadline
@@ -167,7 +167,14 @@ class Cluster:
         """Ask the controllers of `members`. If the answers name more members, ask those too.
 
         Each of the two rounds may take `timeout` seconds."""
-        answers: dict[str, Answer] = {**api.fetch_all(members, "/v1/member", timeout, MemberFacts)}
+
+        def ask(member: Member) -> Answer:
+            try:
+                return api.get(member, "/v1/member", timeout, MemberFacts)
+            except CallError as error:
+                return DirectAnswer(None, str(error), awaits_restore=True) if error.reason == RESTORING else str(error)
+
+        answers: dict[str, Answer] = in_parallel(members, ask, timeout)
         added = {
             name: member
             for answer in list(answers.values())
@@ -175,7 +182,7 @@ class Cluster:
             for name, member in answer.state.members.items()
             if name not in members
         }
-        return answers | api.fetch_all(added, "/v1/member", timeout, MemberFacts)
+        return answers | in_parallel(added, ask, timeout)
 
     def _ask_mysql(
         self,
@@ -198,20 +205,23 @@ class Cluster:
         ask = ask_mysql(self.inventory, timeout, known=known)
         found: dict[str, Answer] = {}
         for name, outcome in in_parallel(silent, ask, timeout).items():
-            error = str(answers[name]) if name in answers else None
+            told = answers.get(name)
+            answer = told if isinstance(told, DirectAnswer) else DirectAnswer(None, None if told is None else str(told))
             if not isinstance(outcome, str):
-                found[name] = DirectAnswer(outcome, error)
-            elif outcome not in (error or ""):  # an error of SSH itself is in both texts: show it once
-                found[name] = DirectAnswer(outcome.removeprefix(f"{members[name].mysql}: "), error)
+                found[name] = msgspec.structs.replace(answer, mysql=outcome)
+            elif outcome not in (answer.error or ""):  # an error of SSH itself is in both texts: show it once
+                found[name] = msgspec.structs.replace(answer, mysql=outcome.removeprefix(f"{members[name].mysql}: "))
         return found
 
 
 def _no_quorum(now: ClusterStatus) -> NoQuorumError:
-    missing = {row.name: row for row in now.members if row.raft.state is None}
+    missing = {row.name: row for row in now.members if row.raft.state is None and row.is_voter}
     causes = [issue.text for issue in now.issues if issue.code is IssueCode.NO_QUORUM]
     for name, row in missing.items():
         causes.append(of_member(name, (row.controller_error or "it was not asked") + contact_remark(row)))
-    survivors = [row.name for row in now.members if row.name not in missing]
+    answering = [row for row in now.members if row.raft.state is not None]
+    has_data = any(row.role == MemberRole.DATA for row in answering)
+    survivors = [row.name for row in answering if row.should_vote or not has_data]  # each one named gets a vote
     if not survivors:  # the fault may be on this machine: its network, its certificate or its clock
         hint = "run `raftctl doctor`: it checks the hosts, their controllers and the certificates"
     elif now.quorum.reachable >= now.quorum.required:

@@ -7,6 +7,7 @@ from typing import Final
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.maintenance import NO_END
 from raftctl.status.advice import problems
+from raftctl.status.issues import zone_text
 from raftctl.status.model import BackupRow, ClusterStatus, IssueCode, MemberRow
 
 UNREACHABLE: Final = "unreachable"
@@ -50,6 +51,36 @@ def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
     if state is MySQLState.REPLICA and row.mysql.writable and row.mysql.group and row.mysql.group.role == "primary":
         return MySQLState.PRIMARY  # in multi-primary mode; the JSON calls only one member so
     return state
+
+
+def zones_text(status: ClusterStatus) -> str:
+    """Say which zones can be lost."""
+    safe = [zone.name for zone in status.zones if zone.can_be_lost]
+    needed = [zone.name for zone in status.zones if not zone.can_be_lost]
+    if not safe:
+        return "can lose no zone"
+    return f"can lose zone {' or '.join(safe)}" + (f", but not {' or '.join(needed)}" if needed else "")
+
+
+def acknowledgers_text(status: ClusterStatus) -> str:
+    """Say for which replicas commits wait, and where those are."""
+    rows = [row for row in status.members if row.in_sync_set and not row.passive and row.name != status.primary]
+    names = ", ".join(f"{row.name} ({row.zone})" if row.zone else row.name for row in rows)
+    if not (acks := status.durability.required_acks):
+        return "commits wait for no replica"
+    return f"commits wait for {acks} of {names}" if rows else "no replica can acknowledge"
+
+
+def needed_zones(status: ClusterStatus) -> list[str]:
+    """Say why zones cannot be lost. Not if an issue does, or there is worse trouble now."""
+    if any(issue.code.critical or issue.code is IssueCode.ZONE_CANNOT_BE_LOST for issue in status.issues):
+        return []
+    return [zone_text(zone) for zone in status.zones if not zone.can_be_lost and not status.unasked]
+
+
+def without_zone(status: ClusterStatus) -> list[str]:
+    names = ", ".join(row.name for row in status.members if row.is_voter and not row.zone)
+    return [f"{names}: no zone is set, so raftctl assumes a place outside all zones"] if names and status.zones else []
 
 
 def backup_text(backup: BackupRow) -> str:

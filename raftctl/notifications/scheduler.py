@@ -36,6 +36,7 @@ _AGAIN_SECONDS: Final = 0.25
 
 ELECTION_PATIENCES: Final = 4  # if enough voters answer, they get so many times `Look.patience` to elect a leader
 UPDATES_MAX: Final = 3  # messages about writes that stop or resume while the quorum is lost
+_NEXT_FAULTS: Final = (IssueCode.SINGLE_POINT_OF_FAILURE, IssueCode.ZONE_CANNOT_BE_LOST)
 _NO_QUORUM: Final = (IssueCode.NO_QUORUM.value, "")
 
 
@@ -148,7 +149,8 @@ class Scheduler:
             row.name: row for row in look.status.members if row.drained_until and row.name != look.status.primary
         }
         is_short = any(row.role == MemberRole.DATA for row in drained.values())
-        is_short = is_short or any(code in RETURNING for code, _ in self._seen)
+        readers = {row.name for row in look.status.members if not row.should_vote}
+        is_short = is_short or any(code in RETURNING and member not in readers for code, member in self._seen)
         full_since = [self._seen[key] for key in keys if key[0] == IssueCode.DISK_FULL]
         due = {}
         for code, member in keys:
@@ -161,7 +163,7 @@ class Scheduler:
                 due[code, member] = self._seen[code, member] + STILL_SERVES_SECONDS
             elif full_since and code in (IssueCode.DISK_FULL, IssueCode.ACKS_SHORT):
                 due[code, member] = min(full_since) + FULL_DISK_SECONDS
-            elif not is_consequence and not (code == IssueCode.SINGLE_POINT_OF_FAILURE and is_short):
+            elif not is_consequence and not (code in _NEXT_FAULTS and is_short):
                 seconds = BRIEF_SECONDS if code in URGENT else occurrences.TRANSIENT_SECONDS
                 due[code, member] = self._seen[code, member] + seconds
         return due
@@ -247,7 +249,8 @@ def _order(event: Occurrence) -> tuple[bool, bool, int, bool]:
 class QuorumScheduler:
     """Tells that the quorum is lost, and that it is back. Every controller has one: there is no leader then.
 
-    Of the members that reach each other, the first by name tells. The same member tells the end."""
+    Of the members that reach each other, the first voter by name tells. The same member tells the end. A member without
+    a vote tells only if it reaches no voter: after a disaster, nobody else is left to do so."""
 
     def __init__(self) -> None:
         self.problem: ToldIssue | None = None  # what has been told
@@ -270,9 +273,10 @@ class QuorumScheduler:
     def _lost(self, look: Look, situation: Situation) -> Occurrence | None:
         status, self._back_at = look.status, None
         self._lost_at = look.now if self._lost_at is None else self._lost_at
-        missing = [row.name for row in status.members if row.raft.state is None]
+        missing = [row.name for row in status.members if row.raft.state is None and row.should_vote]
+        first = min((row for row in status.members if row.raft.state), key=lambda row: (not row.should_vote, row.name))
         if self.problem is None:
-            if min(row.name for row in status.members if row.name not in missing) != look.me:
+            if first.name != look.me:
                 return None
             since, patience = self._lost_at, ELECTION_PATIENCES * look.patience
             if status.quorum.reachable < status.quorum.required:
@@ -296,6 +300,8 @@ class QuorumScheduler:
         if situation.accepts_writes:
             text += f" Writes go on only while enough replicas reach {situation.primary}."
         summary = event.summary + (", writes have stopped" if situation.accepts_writes is False else "")
+        if not first.should_vote:
+            summary = f"{look.me} reaches no member that votes"
         return msgspec.structs.replace(event, summary=summary, text=text)
 
     def _back(self, look: Look, situation: Situation) -> Occurrence | None:

@@ -169,14 +169,15 @@ def explain_zone(state: ClusterState, view: ClusterView, zone: str) -> ZoneExpla
         cause = "the cluster has no settled primary that accepts writes"
         return replace(unknown, outcome=(cause,), cause=cause)
     loss = rules_for(state.engine).explain_losses(state, _essential_view(state, view), lost)
-    found = replace(unknown, **msgspec.structs.asdict(replace(loss, member="", role="zone")))
+    candidates = tuple(one for one in loss.candidates if one.name not in lost)
+    found = replace(unknown, **msgspec.structs.asdict(replace(loss, member="", role="zone", candidates=candidates)))
     if not loss.serving:
         return found
     if cause := _why_divided(state, view, lost):
         return replace(unknown, outcome=(cause,), cause=cause)
     if _is_silent(state, view, lost):
         cause = "it may be lost already: none of its members reports"
-    elif state.primary in lost and (why := _why_writes_are_lost(state, view, loss.promoted)):
+    elif state.primary in lost and (why := _why_writes_are_lost(state, view, lost)):
         cause = f"acknowledged writes may be lost: {why}"
     return replace(found, outcome=(*loss.outcome, cause), cause=cause) if cause else replace(found, can_be_lost=True)
 
@@ -195,7 +196,7 @@ def _why_divided(state: ClusterState, view: ClusterView, lost: Sequence[str]) ->
     return f"the other controllers may find no leader: {cut[0][0]} does not hear {cut[0][1]}"
 
 
-def _why_writes_are_lost(state: ClusterState, view: ClusterView, promoted: str) -> str:
+def _why_writes_are_lost(state: ClusterState, view: ClusterView, lost: Sequence[str]) -> str:
     """Return why a failover that succeeds may still lose writes, "" if it loses none."""
     report = view.members[state.primary].report
     seen = report.observation
@@ -207,8 +208,8 @@ def _why_writes_are_lost(state: ClusterState, view: ClusterView, promoted: str) 
         return f"commits on {state.primary} wait for too few replicas"
     if report.unreplicated or report.fitness.unprotected:
         return f"some writes of {state.primary} reach no replica"
-    missing = view.members[promoted].report.fitness.missing_rows
-    return f"{promoted} {missing}" if missing else ""
+    left = [one for m in state.sync_set if m not in lost and (one := view.up(state, m))]  # each may have to take over
+    return next((f"{one.member} {one.fitness.missing_rows}" for one in left if one.fitness.missing_rows), "")
 
 
 # --- transactions at risk -----------------------------------------------------------------------------

@@ -7,15 +7,16 @@ from __future__ import annotations
 import dataclasses
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole
 from raftctl.planner.refusal import START_AFRESH
 from raftctl.status.catalogue import Loss, Topic, Wait
-from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
+from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
 
 STILL_SECONDS: Final = 15.0
 _LOGS: Final = "see `raftctl logs {member}`"
-RESTORING: Final = "it waits for the end of"  # a controller's whole answer during a restore, before the command
 
 # What to do instead of waiting, if nothing makes progress.
 AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
@@ -64,6 +65,9 @@ def problems(status: ClusterStatus) -> list[Problem]:
     causes = tuple(one for one in causes if one.member not in drained | strangers) or causes
     found = [_lost_members(causes, status)] if causes and not status.unasked else []
     others = [issue for issue in status.issues if not (found and issue in found[0].issues)]
+    if cut_off := _cut_off_zones(others, status):
+        found.append(cut_off)
+        others = [issue for issue in others if issue not in cut_off.issues]
     found += [Problem((issue,), (), advice(issue, status)) for issue in others]
     return sorted(found, key=lambda problem: not problem.is_critical)
 
@@ -82,14 +86,40 @@ def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
             known = losses | {Loss.ITSELF} | (set() if row.raft.state else {Loss.ITS_CONTROLLER})
         return issue.member not in broken and not known.isdisjoint(issue.code.entry.follows)
 
-    if any((row.controller_error or "").startswith(RESTORING) for row in lost.values()):
+    if any(row.awaits_restore for row in lost.values()):
         finish = "wait for the restore. If it was interrupted, run the same command again"
         return Problem(causes, tuple(filter(follows, status.issues)), finish)
     steps: dict[str, list[str]] = {}
     for issue in causes:
         steps.setdefault(issue.code.entry.revive, []).append(str(issue.member))
     revive = "; ".join(f"on {' and '.join(names)}, {step}" for step, names in steps.items())
+    silent = [zone.name for zone in status.zones if all(m in lost and not lost[m].via for m in zone.members)]
+    if silent and any(row.via for row in status.members):
+        revive = f"nothing answers in zone {' and '.join(silent)}, so check the power and network there. Then, {revive}"
     return Problem(causes, tuple(filter(follows, status.issues)), f"{revive}. {_way_out(lost, losses, status)}")
+
+
+def _cut_off_zones(issues: list[Issue], status: ClusterStatus) -> Problem | None:
+    """Return the zones that this machine reaches and the leader does not, with what follows from that."""
+    apart = {issue.member: issue for issue in issues if issue.code is IssueCode.NO_LEADER_CONTACT}
+    zones = [zone for zone in status.zones if all(name in apart for name in zone.members)]
+    rows = {row.name: row for zone in zones for row in status.members if row.name in zone.members}
+    if not rows:
+        return None
+    causes = tuple(apart[name] for name in rows)
+    losses = _losses({name: _as_silent(row) for name, row in rows.items()}, status)
+
+    def follows(issue: Issue) -> bool:
+        entry = issue.code.entry
+        return (issue.member in rows and entry.on_the_way_back) or not losses.isdisjoint(entry.follows)
+
+    names = " and ".join(zone.name for zone in zones)
+    repair = f"check the network between zone {names} and the other zones. The members then return by themselves"
+    return Problem(causes, tuple(issue for issue in issues if issue not in causes and follows(issue)), repair)
+
+
+def _as_silent(row: MemberRow) -> MemberRow:
+    return replace(row, raft=RaftRow(), mysql=row.mysql and replace(row.mysql, state=None))
 
 
 def _lacks_mysqld(row: MemberRow) -> bool:
@@ -100,9 +130,11 @@ def _losses(lost: dict[str, MemberRow], status: ClusterStatus) -> set[Loss]:
     """Return what the absence of these members explains, even if all others were well."""
     data = {row.name for row in status.members if row.role == MemberRole.DATA and row.vote != "none"}
     dead = {name for name in data & lost.keys() if _lacks_mysqld(lost[name])}
-    silent = sum(row.raft.state is None and row.vote in (None, "voter") for row in lost.values())
+    silent = sum(row.raft.state is None and row.is_voter for row in lost.values())
     spare_votes = status.quorum.voters - status.quorum.required - silent
-    spare_replicas = len(data - dead - {status.primary}) - (status.durability.required_acks or 0)
+    passive = {row.name for row in status.members if row.passive}
+    zones_left = {row.zone for row in status.members if row.name in data - dead}
+    spare_replicas = len(data - dead - passive - {status.primary}) - (status.durability.required_acks or 0)
     lacks_replica = bool(dead - {status.primary})
     are_others_well = not any(
         Topic.REPLICATION in issue.code.entry.topics and Loss.REDUNDANCY not in issue.code.entry.follows
@@ -115,6 +147,8 @@ def _losses(lost: dict[str, MemberRow], status: ClusterStatus) -> set[Loss]:
         Loss.REQUIRED_REPLICAS: lacks_replica and spare_replicas < 0,
         Loss.SPARE_REPLICAS: lacks_replica and spare_replicas <= 0,
         Loss.REDUNDANCY: (silent and not spare_votes) or (data & lost.keys() and are_others_well),
+        Loss.VOTER: any(row.is_voter for row in lost.values()),
+        Loss.OTHER_ZONES: dead and len(zones_left) < 2,
     }
     return {loss for loss, is_lost in applies.items() if is_lost}
 
@@ -132,6 +166,12 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
     codes = {issue.code for issue in status.issues}
     if not any(row.raft.state for row in status.members):
         return "The fault may also be on this machine: run `raftctl doctor`"
+    answering = [row for row in status.members if row.raft.state]
+    if Loss.QUORUM in losses and not any(row.should_vote for row in answering):
+        return (
+            "Only members without a vote answer, and the others may work on without them. If the others are lost for "
+            f"good, see `raftctl force-members {' '.join(row.name for row in answering)} --dry-run`"
+        )
     if Loss.QUORUM in losses:
         return "If the majority is lost for good, see `raftctl force-members --help`"
     if Loss.PRIMARY in losses and (Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes):

@@ -17,8 +17,8 @@ from raftctl.cluster.observation import MySQLObservation, ReceiverState, outside
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.cluster.zones import by_zone
 from raftctl.status.backups import judge_backups
-from raftctl.status.evidence import Answer, Evidence, gather_evidence
-from raftctl.status.issues import find_issues, single_points, vip_reports
+from raftctl.status.evidence import Answer, DirectAnswer, Evidence, gather_evidence
+from raftctl.status.issues import find_issues, needed_zones, single_points, vip_reports
 from raftctl.status.model import (
     MULTI_PRIMARY,
     SINGLE_PRIMARY,
@@ -70,7 +70,9 @@ def build_status(
     issues = find_issues(evidence, rows, readers)
     tolerance = _tolerance(evidence, foresee, is_calm=not issues)
     backup, of_backups = judge_backups(evidence)
-    issues += single_points(tolerance.single_points, issues) + of_backups
+    issues += (
+        single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
+    )
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -133,6 +135,8 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> Me
         controller_error=evidence.controller_error(name),
         leader_contact=name in evidence.heard if state else None,
         should_vote=member.vote,
+        passive=state is not None and name in state.passive,
+        awaits_restore=isinstance(answer, DirectAnswer) and answer.awaits_restore,
     )
     if drain := state.drains.get(name) if state else None:
         until = utc(drain.until_ms) if drain.until_ms else NO_END
@@ -295,7 +299,6 @@ def _durability(state: ClusterState | None) -> Durability:
         required_acks=state.required_acks,
         sync_set=state.sync_set,
         acknowledge_from=state.settings.acknowledge_from if state.engine.traits.counts_acks else None,
-        passive=state.passive,
     )
 
 

@@ -52,6 +52,8 @@ class Loss(enum.Enum):
     REQUIRED_REPLICAS = "replicas that commits need"
     SPARE_REPLICAS = "all further replicas"
     REDUNDANCY = "another member"
+    VOTER = "a member that votes"
+    OTHER_ZONES = "all data members outside the primary's zone"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -480,6 +482,26 @@ class IssueCode(enum.StrEnum):
         advice="start the missing replicas: raftctl then restores the configured durability",
         follows=(Loss.SPARE_REPLICAS,),
         urgency=Urgency.URGENT,
+    )
+    WRITES_IN_ONE_ZONE = Entry(
+        "writes-in-one-zone",
+        meaning="`durability` is `zone`, but commits do not wait for another zone: none has a replica that has caught "
+        "up. If the primary's zone is lost now, no failover follows, and the newest writes are lost with it",
+        advice="bring back a data member in another zone. When it has caught up, commits wait for it again",
+        follows=(Loss.OTHER_ZONES,),
+        urgency=Urgency.URGENT,
+        begun="writes go on in one zone",
+        ended="writes are no longer confined to one zone",
+    )
+    ZONE_CANNOT_BE_LOST = Entry(
+        "zone-cannot-be-lost",
+        meaning="`durability` is `zone`, but the loss of a zone would stop writes, or lose some",
+        topics=(Topic.REPLICATION,),
+        advice="repair the members that this line names. If all are well, `raftctl doctor` says what the layout lacks",
+        follows=(Loss.REDUNDANCY, Loss.VOTER),
+        begun="a zone cannot be lost",
+        alert_after="5m",
+        alert_unless="writes-in-one-zone",
     )
     WRITES_UNPROTECTED = Entry(
         "writes-unprotected",

@@ -16,12 +16,14 @@ from raftctl.status.model import Quorum
 class DirectAnswer(msgspec.Struct, frozen=True):
     """What a mysqld says whose controller did not answer, or one line that says why it gave no answer either.
 
-    `error` is the controller's error, None if that was not asked."""
+    `error` is the controller's error, None if that was not asked. `mysql` is None if mysqld was not asked."""
 
-    mysql: MySQLFacts | str
+    mysql: MySQLFacts | str | None
     error: str | None
+    awaits_restore: bool = False
 
 
+RESTORING = "restoring"  # the reason with which a controller refuses all requests during a restore
 Answer = MemberFacts | DirectAnswer | str  # str: one line that says why the controller did not answer
 
 # In these states the last observation is no longer valid.

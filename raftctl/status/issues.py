@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import (
     NO_BINARY_LOG,
     STALLED_SECONDS,
@@ -13,10 +13,12 @@ from raftctl.cluster.facts import (
     MySQLState,
     PathFailure,
     VipReport,
+    ZoneTolerance,
 )
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import utc
-from raftctl.cluster.state import ClusterState, MemberRole, Phase
+from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
+from raftctl.cluster.zones import commits_leave_zone, is_zoned
 from raftctl.planner.rehearsal import describe_path
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
@@ -36,7 +38,7 @@ _BY_STATE: dict[str | None, tuple[IssueCode, str]] = {
 
 
 def find_issues(evidence: Evidence, rows: tuple[MemberRow, ...], outsiders: tuple[Outsider, ...]) -> tuple[Issue, ...]:
-    """Return all issues but the single points of failure and those of backups, with the critical issues first."""
+    """Return all issues but those about the next faults and about backups, with the critical issues first."""
     state, facts = evidence.state, evidence.facts
     # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
     is_known = state and (evidence.quorum.ok or state.phase is not Phase.UNINITIALIZED)
@@ -118,6 +120,9 @@ def _cluster_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
             yield Issue(IssueCode.CHANGE_UNDER_WAY, state.primary, text)
         yield from _primary_issues(state, rows, heard)
     yield from _durability_issue(state)
+    if is_zoned(state) and not commits_leave_zone(state):
+        text = f"acknowledged writes may be only in zone {state.members[state.last_primary].zone}"
+        yield Issue(IssueCode.WRITES_IN_ONE_ZONE, None, f"{text}: commits do not wait for another zone")
     if state.paused is not None:
         until = f" until {utc(state.paused.until_ms)}" if state.paused.until_ms else ""
         text = f"automatic failover is paused{until} by {state.paused.by}: {state.paused.reason or 'no reason given'}"
@@ -163,7 +168,8 @@ def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
 
 def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
     """MySQL counts a replica that hangs, or waits for disk space, as connected. Only the commits show the truth."""
-    full = [row.name for row in rows if row.name != primary and row.in_sync_set and row.mysql and row.mysql.disk_full]
+    replicas = [row for row in rows if row.name != primary and row.in_sync_set and not row.passive]
+    full = [row.name for row in replicas if row.mysql and row.mysql.disk_full]
     waits = mysql.commits_wait_seconds or 0.0
     if waits >= (FULL_DISK_WAIT_SECONDS if full else STALLED_SECONDS):
         why = f" (no space left on {', '.join(full)})" if full else ""
@@ -400,3 +406,32 @@ def single_points(causes: Mapping[str, str], others: tuple[Issue, ...]) -> tuple
         Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
         for name, cause in causes.items()
     )
+
+
+def needed_zones(evidence: Evidence, zones: tuple[ZoneTolerance, ...], others: tuple[Issue, ...]) -> tuple[Issue, ...]:
+    """Warn of the zones that cannot be lost, although `durability: zone` promises it. No other setting does."""
+    state = evidence.state
+    if state is None or state.settings.durability != ZONE_DURABILITY or state.phase is not Phase.STEADY:
+        return ()
+    is_unseen = any(name in evidence.heard and name not in evidence.facts for name in state.voting_members)
+    if is_unseen or any(issue.code.critical for issue in others):
+        return ()
+    if not is_zoned(state):
+        text = (
+            "durability is zone, but all data members are in one zone, and so are the writes. Give another zone a data "
+            "member, or run `raftctl config set durability=majority`"
+        )
+        return (Issue(IssueCode.ZONE_CANNOT_BE_LOST, None, text),)
+    present = evidence.heard & set(state.voting_members)
+    needed = [one for one in zones if not one.can_be_lost and present & set(one.members) and _is_promised(state, one)]
+    return tuple(Issue(IssueCode.ZONE_CANNOT_BE_LOST, None, zone_text(zone)) for zone in needed)
+
+
+def zone_text(zone: ZoneTolerance) -> str:
+    return f"zone {zone.name} cannot be lost: {zone.cause}"
+
+
+def _is_promised(state: ClusterState, zone: ZoneTolerance) -> bool:
+    """The operator may have chosen that writes wait: for a second zone, or for `raftctl failover`."""
+    rest = set(state.lasting_data_members) - set(zone.members)
+    return can_commit(state, rest) and (state.is_failover_automatic or state.primary not in zone.members)

@@ -148,6 +148,12 @@ class MemberRow(msgspec.Struct, frozen=True):
     controller_error: str | None = None  # why its controller gave no answer
     leader_contact: bool | None = None  # whether it is the Raft leader, or in contact with it
     should_vote: bool = True  # False with `raftctl_vote: false`
+    passive: bool = False  # it is in the sync set and may take over, but does not acknowledge (`durability: zone`)
+    awaits_restore: bool = False  # its controller gives no answer until `raftctl restore` has ended
+
+    @property
+    def is_voter(self) -> bool:
+        return self.should_vote if self.vote is None else self.vote == "voter"
 
 
 class Quorum(msgspec.Struct, frozen=True):
@@ -167,7 +173,6 @@ class Durability(msgspec.Struct, frozen=True):
     required_acks: int | None = None
     sync_set: tuple[str, ...] | None = None
     acknowledge_from: str | None = None  # None with the engine `group`, which has no such setting
-    passive: tuple[str, ...] = ()  # replicas of the sync set that may take over, but do not acknowledge
 
 
 class PauseInfo(msgspec.Struct, frozen=True):
@@ -265,8 +270,9 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
     @property
     def availability_issues(self) -> tuple[Issue, ...]:
-        """The issues that an operation may wait for: all but those of backups."""
-        return tuple(issue for issue in self.issues if issue.code.entry.concerns_availability)
+        """The issues that an operation may wait for: all but those of backups, and of the layout of zones."""
+        issues = (issue for issue in self.issues if issue.code is not IssueCode.ZONE_CANNOT_BE_LOST)
+        return tuple(issue for issue in issues if issue.code.entry.concerns_availability)
 
     @property
     def unasked(self) -> str:

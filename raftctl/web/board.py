@@ -14,6 +14,7 @@ from raftctl import __version__
 from raftctl.client import wording
 from raftctl.client.lookup import OwnCluster, inventory_file, known_clusters
 from raftctl.client.selection import Selection, Via
+from raftctl.cluster.facts import ZoneTolerance
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
 from raftctl.status.advice import Problem, problems
@@ -40,7 +41,7 @@ CHOICE_SECONDS: Final = 3.0  # how long a slow cluster may delay the choice of t
 
 # A command is pasted into a shell, and an issue can quote a table's name or an error. So it has only harmless
 # characters, and no flag that would answer its question for confirmation.
-_WORD: Final = r"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:help|authority|to|via|for))"
+_WORD: Final = r"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:help|authority|to|via|for|dry-run))"
 _COMMAND: Final = re.compile(rf"`(raftctl(?: {_WORD})+)`|(?<=Run: )(raftctl(?: {_WORD})+)$")
 
 
@@ -119,6 +120,7 @@ class Shown(msgspec.Struct, frozen=True):
     remarks: list[str]
     topology: list[summary.Node]
     members: list[MemberRow]
+    zones: tuple[ZoneTolerance, ...]
     losses: Losses
     history: HistoryView
     flags: str
@@ -204,6 +206,7 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
     remarks = (
         wording.drains,
         wording.notices,
+        wording.without_zone,
         wording.mixed_versions,
         wording.pending_restarts,
         wording.kept_data,
@@ -219,6 +222,7 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
         remarks=[text for remark in remarks for text in remark(status)],
         topology=summary.topology(status),
         members=[_without_gtids(row) for row in status.members],
+        zones=status.zones,
         losses=_losses(watch, status),
         history=HistoryView(version, history.items if history and version != history_version else None, reading.error),
         flags=flags,

@@ -121,6 +121,7 @@ def figures(status: ClusterStatus) -> list[Figure]:
             count(status.failures_tolerated, "failure") if is_known else "unknown",
             tone=Tone.WARNING if is_known and not status.failures_tolerated else Tone.PLAIN,
         ),
+        *([_zones(status)] if status.zones and is_known else []),
         _at_risk(status),
         _failover(status),
     ]
@@ -128,6 +129,14 @@ def figures(status: ClusterStatus) -> list[Figure]:
         holder = f"on {vip.holder or 'no known host'}"
         found.append(Figure("VIP", vip.address, holder, Tone.PLAIN if vip.holder else Tone.BAD))
     return found + _backups(status)
+
+
+def _zones(status: ClusterStatus) -> Figure:
+    needed = [zone.name for zone in status.zones if not zone.can_be_lost]
+    value = f"{len(status.zones) - len(needed)} of {len(status.zones)}" if needed else "any one"
+    warns = any(issue.code is IssueCode.ZONE_CANNOT_BE_LOST for issue in status.issues)
+    note = f"not {', '.join(needed)}" if needed else ""
+    return Figure("Zones it can lose", value, note, Tone.WARNING if warns else Tone.PLAIN)
 
 
 def _backups(status: ClusterStatus) -> list[Figure]:
@@ -292,6 +301,8 @@ def _tags(row: MemberRow, status: ClusterStatus, state: str) -> list[str]:
         "Raft leader": row.name == status.leader and status.quorum.ok,
         "no controller": bool(row.via) and IssueCode.MEMBER_UNREACHABLE in codes,
         "not in sync set": IssueCode.NOT_IN_SYNC_SET in codes,
+        "passive": row.passive,
+        "no vote": not row.should_vote,
         "drained": row.drained_until is not None,
         "disk full": IssueCode.DISK_FULL in codes,
         "errant": IssueCode.ERRANT_TRANSACTIONS in codes,

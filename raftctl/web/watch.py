@@ -19,7 +19,6 @@ from raftctl.backoff import doubled
 from raftctl.client.api import CallError
 from raftctl.client.cluster import SSH_SECONDS, Cluster, open_if_possible
 from raftctl.client.selection import Selection
-from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry, Member, Phase
 from raftctl.errors import NoQuorumError, RaftctlError, UsageError
 from raftctl.inventory.model import ClusterInventory
@@ -30,6 +29,7 @@ from raftctl.status.history import (
     entry_member,
     entry_why,
     in_sync_set_after,
+    severities,
 )
 from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode
 from raftctl.waiting import Deadline
@@ -139,15 +139,14 @@ class Item(msgspec.Struct, frozen=True):
 
 def timeline(entries: Sequence[HistoryEntry]) -> list[Item]:
     """Return the items, newest first."""
-    items = [Item(_line(entry)) for entry in entries]
+    items = [Item(line) for line in map(_line, entries, severities(entries))]
     for one in reversed(changes_in(entries)):
         steps = [item.line for item in items[one.place]]
         items[one.place] = [Item(steps[0], Change(one.kind, one.old, one.new, one.outcome, *one.timing(), steps))]
     return items[::-1]
 
 
-def _line(entry: HistoryEntry) -> Line:
-    severity = Event(entry.kind).severity
+def _line(entry: HistoryEntry, severity: str) -> Line:
     return Line(entry.index, entry.at_ms, entry.kind, severity, entry_member(entry), entry.by, entry_why(entry))
 
 
@@ -254,7 +253,8 @@ class Watch:
                 return before
             pause_seconds = doubled(before.pause_seconds, 1, most=PREDICTION_SECONDS_MAX)
         leader = next(iter(cluster.in_order(status).values()))
-        names = sorted((row.name for row in status.members if row.vote != "none"), key=lambda n: n != status.primary)
+        rows = [row for row in status.members if row.vote != "none" and (row.should_vote or row.is_voter)]
+        names = sorted((row.name for row in rows), key=lambda name: name != status.primary)
         losses = [self._get(cluster, leader, f"/v1/explain?member={quote(name)}", Explanation) for name in names]
         return Predictions(basis_of(status), Deadline(pause_seconds), pause_seconds, losses)
 

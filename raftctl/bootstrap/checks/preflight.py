@@ -67,7 +67,7 @@ def check_cluster(
     if rules_for(cluster.engine).needs_lease:
         findings += [one for host in cluster.hosts if host.has_mysql for one in check_failsafe(facts[host.name])]
     findings += [warning(cluster.name, "inventory", text, "see `raftctl inventory`") for text in cluster.warnings]
-    if even := even_number(len(cluster.hosts)):
+    if even := even_number(len(cluster.voters)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
         findings.append(warning(cluster.name, "voters", even, fix))
     servers = {name: found.mysql for name, found in facts.items() if found.mysql is not None}

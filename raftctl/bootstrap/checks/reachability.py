@@ -1,9 +1,9 @@
-"""Check that the hosts of a new cluster reach each other's ports."""
+"""Check that the hosts of a new cluster reach each other's ports, and measure how long that takes."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed
@@ -13,7 +13,7 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 
 # mysqld blocks a host after max_connect_errors broken handshakes. So finish each with a login that it refuses.
-_CONNECT: Final = """import concurrent.futures, json, socket, struct, sys
+_CONNECT: Final = """import concurrent.futures, errno, json, socket, struct, sys, time
 def packet(stream):
     head = stream.read(4)
     return (head[3], stream.read(int.from_bytes(head[:3], "little"))) if len(head) == 4 else (0, b"\\xff")
@@ -41,9 +41,23 @@ def problem(place):
         except OSError:
             pass
     return ""
+def round_trip(place):
+    times = []
+    try:
+        family, kind, _, _, address = socket.getaddrinfo(place[0], place[1], type=socket.SOCK_STREAM)[0]
+        for _ in range(3):
+            with socket.socket(family, kind) as connection:
+                connection.settimeout(1)
+                began = time.monotonic()
+                if connection.connect_ex(address) in (0, errno.ECONNREFUSED):
+                    times.append(time.monotonic() - began)
+    except OSError:
+        pass
+    return min(times, default=None)
 with concurrent.futures.ThreadPoolExecutor(32) as pool:
-    print(json.dumps(list(pool.map(problem, json.loads(sys.argv[1])))))
+    print(json.dumps(list(pool.map(round_trip if sys.argv[2:] else problem, json.loads(sys.argv[1])))))
 """
+RoundTrips = Mapping[tuple[str, str], float]  # seconds from one host to another and back
 _FIX: Final = "open this port in the firewall, or correct raftctl_address or mysqld's bind_address"
 
 
@@ -66,6 +80,19 @@ def check_reachability(cluster: ClusterInventory, facts: Mapping[str, HostFacts]
         for name, answer in answers.items()
         for finding in ([failure(name, "network", answer, "check the host")] if isinstance(answer, str) else answer)
     ]
+
+
+def measure_round_trips(hosts: Sequence[InventoryHost]) -> RoundTrips:
+    """Time a TCP handshake from each host to all others. A refusal takes as long. Leaves out what gives no answer."""
+
+    def measure(host: InventoryHost) -> dict[tuple[str, str], float]:
+        others = [other for other in hosts if other is not host]
+        places = json.dumps([(other.address, other.api_port) for other in others])
+        times = run_python(reach(host), _CONNECT, [places, "time"], list[float | None])
+        return {(host.name, other.name): took for other, took in zip(others, times, strict=True) if took is not None}
+
+    answers = ask_hosts(hosts, measure, 2 * SCRIPT_SECONDS).values()
+    return {pair: took for answer in answers if not isinstance(answer, str) for pair, took in answer.items()}
 
 
 def _places(host: InventoryHost, found: HostFacts) -> Iterator[tuple[str, str, int, bool]]:

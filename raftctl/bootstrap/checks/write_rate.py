@@ -18,7 +18,7 @@ from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, error_tex
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import MemberRole, Settings
+from raftctl.cluster.state import ClusterState, MemberRole
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import Host
 from raftctl.hosts.reach import reach
@@ -133,7 +133,8 @@ def check_write_rate(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
             return f"{directory}: {error_text(error, host)}"
 
     disks = ask_hosts(map(cluster.host, servers), measure, 2 * SCRIPT_SECONDS)
-    settings = _running_settings(cluster, facts) if has_cluster else cluster.settings
+    source = running_state(cluster, facts) if has_cluster else cluster
+    settings = source.settings if source else None
     mode = settings.acknowledge_from if settings and settings.durability != "async" else None
     return list(judge(cluster.name, disks, acknowledge_from=mode, has_cluster=has_cluster))
 
@@ -143,15 +144,15 @@ def relay_log_directory(variables: Mapping[str, str]) -> str:
     return posixpath.normpath(posixpath.join(datadir, posixpath.dirname(variables.get("relay_log_basename", ""))))
 
 
-def _running_settings(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> Settings | None:
-    """Return the cluster's own settings, which the inventory need not show. None if nobody answers."""
+def running_state(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> ClusterState | None:
+    """Return the cluster's own members and settings, which the inventory need not show. None if nobody answers."""
     running = {name: member for name, member in cluster.members().items() if facts[name].controller_active}
     try:
         answers = api_of(cluster).fetch_all(running, "/v1/member", CALL_SECONDS, MemberFacts)
     except RaftctlError:
         return None
     states = [answer.state for answer in answers.values() if not isinstance(answer, str)]
-    return max(states, key=lambda state: state.settings_number).settings if states else None
+    return max(states, key=lambda state: (state.incarnation, state.version), default=None)
 
 
 def judge(

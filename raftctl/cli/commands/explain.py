@@ -1,8 +1,9 @@
-"""`raftctl explain [NAME]`: predict what happens if a member's host is lost now."""
+"""`raftctl explain [NAME]`: predict what happens if a member's host, or a whole zone, is lost now."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
+from urllib.parse import quote
 
 import typer
 
@@ -10,7 +11,7 @@ from raftctl.cli.app import Output
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, console, table
-from raftctl.errors import UsageError
+from raftctl.errors import RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.planner.explanation import Explanation
@@ -23,11 +24,12 @@ Lost = Annotated[
         metavar="NAME", autocompletion=members, help="The member that is assumed to fail [default: the primary]."
     ),
 ]
+Zone = Annotated[str | None, typer.Option("--zone", metavar="NAME", help="Assume that all members of this zone fail.")]
 
 
 @with_options
-def explain(options: Options, name: Lost = "") -> None:
-    """Show what would happen if a member were lost now.
+def explain(options: Options, name: Lost = "", zone: Zone = None) -> None:
+    """Show what would happen if a member or a zone were lost now.
 
     Says whether writes would continue, which member would become the primary, and why the others would not. Changes
     nothing.
@@ -37,6 +39,11 @@ def explain(options: Options, name: Lost = "") -> None:
     from raftctl.client.cluster import open_cluster
     from raftctl.planner.explanation import Explanation
 
+    if zone is not None:
+        if name:
+            raise UsageError("cannot explain a member and a zone at once", hint=f"omit {name} or --zone")
+        _explain_zone(options, zone)
+        return
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)
     name = cluster.inventory.full_name(name, (row.name for row in now.members))
@@ -46,17 +53,46 @@ def explain(options: Options, name: Lost = "") -> None:
     path = f"/v1/explain?member={name}"
     found = cluster.api.fetch(cluster.in_order(now), path, options.timeout or ASK_SECONDS, Explanation)
     if options.output is Output.TABLE:
-        _show(found)
+        verdict = "writes continue" if found.serving else "writes stop"
+        _show(found, f"{found.member} ({found.role})", verdict, is_good=found.serving)
     else:
         render.emit(found, options.output)
 
 
-def _show(found: Explanation) -> None:
+def _explain_zone(options: Options, zone: str) -> None:
+    from raftctl.client.cluster import open_cluster
+    from raftctl.planner.explanation import ZoneExplanation
+    from raftctl.planner.refusal import Reason
+
+    cluster = open_cluster(options)
+    now = cluster.require_quorum(options.timeout)
+    known = [one.name for one in now.zones]
+    if zone not in known:
+        hint = f"name one of {', '.join(known)}" if known else "set zones with `raftctl member set NAME zone=ZONE`"
+        raise UsageError(f"{cluster.name} has no zone {zone!r}", hint=hint)
+    path = f"/v1/explain?zone={quote(zone, safe='')}"
+    found = cluster.api.fetch(cluster.in_order(now), path, options.timeout or ASK_SECONDS, ZoneExplanation)
+    if found.zone != zone:
+        raise RefusedError(
+            f"the leader {now.leader} runs a release that cannot explain the loss of a zone",
+            reason=Reason.NEEDS_UPGRADE,
+            hint="`raftctl status` says which zones can be lost. To upgrade, run `raftctl bootstrap`",
+        )
+    if options.output is not Output.TABLE:
+        render.emit(found, options.output)
+        return
+    verdict = f"writes {'continue, but' if found.serving else 'stop:'} zone {zone} cannot be lost safely"
+    if found.can_be_lost:
+        verdict = "writes continue, and no acknowledged write is lost"
+    _show(found, f"zone {zone} ({', '.join(found.members)})", verdict, is_good=found.can_be_lost)
+
+
+def _show(found: Explanation, lost: str, verdict: str, *, is_good: bool) -> None:
     screen = console()
-    screen.print(f"if {found.member} ({found.role}) were lost now:")
+    screen.print(f"if {lost} were lost now:")
     for number, text in enumerate(found.outcome, start=1):
         screen.print(f"{number}. {text}")
-    screen.print("writes continue" if found.serving else "writes stop", style="green" if found.serving else "red")
+    screen.print(verdict, style="green" if is_good else "red")
     if not found.candidates:
         return
     rows = [

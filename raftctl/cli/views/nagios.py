@@ -9,7 +9,7 @@ import enum
 import math
 from collections.abc import Iterable, Sequence
 
-from raftctl.client.wording import backup_text
+from raftctl.client.wording import backup_text, zones_text
 from raftctl.cluster.facts import MySQLState
 from raftctl.errors import UsageError
 from raftctl.status.catalogue import Topic
@@ -172,9 +172,10 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
             return backup_text(status.backup)
         case _:
             backup = f"; {backup_text(status.backup)}" if status.backup and topic is Topic.ALL else ""
+            zones = f"; {zones_text(status)}" if status.zones else ""
             return (
                 f"primary {status.primary}, quorum {quorum.reachable}/{quorum.voters}, "
-                f"can lose {status.failures_tolerated} of its members{vip}{backup}"
+                f"can lose {status.failures_tolerated} of its members{vip}{zones}{backup}"
             )
 
 

@@ -111,13 +111,16 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
         if not (one.acknowledges and any(issue.code is IssueCode.OUTSIDER_ACKNOWLEDGES for issue in status.issues))
     ]
     notices = [Text(text) for text in wording.notices(status)]
+    notices += [prose(text) for text in (*wording.needed_zones(status), *wording.without_zone(status))]
     unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))
     pending = [prose(text, "yellow") for text in unfinished]
     below = [*issues, *notices, *outsiders, *pending, *saved]
     where = status.durability.acknowledge_from if status.durability.required_acks else None
     note = Text(_now() + (f"; replicas acknowledge from {where}" if where else ""), "dim")
     backup = [prose(wording.backup_text(status.backup))] if status.backup else []
-    return Group(summary, *backup, note, Text(""), members, *([Text(""), *below] if below else []))
+    has_zones = status.zones and status.primary
+    zones = [prose(f"{wording.zones_text(status)}; {wording.acknowledgers_text(status)}")] if has_zones else []
+    return Group(summary, *zones, *backup, note, Text(""), members, *([Text(""), *below] if below else []))
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
@@ -125,7 +128,13 @@ def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
     columns = (*_COLUMNS, *(_GROUP if in_group else _SEMI_SYNC), _VIA)
     if wide:
         columns += (*_WIDE, *(_WIDE_GROUP if in_group else ()))
-    return table(columns, [_cells(row, status, in_group=in_group) for row in status.members], width)
+    rows = [_cells(row, status, in_group=in_group) for row in status.members]
+    if status.zones and not wide:
+        rows = [
+            [*cells[: len(columns)], Cell(row.zone or "-")] for cells, row in zip(rows, status.members, strict=True)
+        ]
+        columns += (Column("ZONE", rank=2),)
+    return table(columns, rows, width)
 
 
 def _tree(status: ClusterStatus) -> RenderableType:
@@ -181,7 +190,7 @@ def summary_text(status: ClusterStatus) -> str:
 def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cell]:
     mysql = row.mysql
     group = mysql.group if mysql else None
-    own = [_semi_sync(mysql, status) if mysql else _ABSENT, _seconds(row.lease_seconds)]
+    own = [_semi_sync(mysql, status, is_passive=row.passive) if mysql else _ABSENT, _seconds(row.lease_seconds)]
     if in_group:
         own = [
             Cell(f"{group.state} {group.reachable}/{group.members}") if group else _ABSENT,
@@ -193,7 +202,7 @@ def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cel
         Cell(wording.member_address(row)),
         Cell(row.role),
         _state(row, status),
-        Cell(row.raft.state or "-", "bold" if row.raft.state == "leader" else ""),
+        _raft(row),
         _number(row.raft.term),
         _seconds(mysql.lag_seconds if mysql else None),
         _number(mysql.gtid_gap if mysql else None),
@@ -207,17 +216,23 @@ def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cel
     ]
 
 
+def _raft(row: MemberRow) -> Cell:
+    if not (row.should_vote or row.is_voter):
+        return Cell("no vote")
+    return Cell(row.raft.state or "-", "bold" if row.raft.state == "leader" else "")
+
+
 def _state(row: MemberRow, status: ClusterStatus) -> Cell:
     state = wording.member_state(row, status)
     return _ABSENT if state is None else Cell(state, _STATE_STYLE.get(state, ""))
 
 
-def _semi_sync(mysql: MySQLRow, status: ClusterStatus) -> Cell:
+def _semi_sync(mysql: MySQLRow, status: ClusterStatus, *, is_passive: bool) -> Cell:
     """Return the table cell that shows the member's semi-sync status."""
     if mysql.semi_sync is None:
         return _ABSENT
     if not mysql.semi_sync:
-        return Cell("off")
+        return Cell("passive" if is_passive else "off")
     if mysql.acknowledging_replicas is None:
         return Cell("acks")
     required = status.durability.required_acks  # unknown if no controller answered

@@ -138,7 +138,7 @@ def read(node: Node, of_cluster: ClusterStatus | None, failovers: Failovers) -> 
         controllers=len(status.connected) + 1,
         epoch=state.epoch,
         primary=state.primary or "",
-        replicas=len([m for m in state.sync_set if m != state.primary]),
+        replicas=len([m for m in state.sync_set if m not in (state.primary, *state.passive)]),
         writable=writable,
         semi_sync=seen is not None and (seen.semi_sync.source_enabled or seen.semi_sync.replica_enabled),
         lag_seconds=0.0 if writable else seen.apply_lag_seconds if seen else None,
@@ -212,6 +212,12 @@ def _of_status(sample: Sample) -> Iterator[Metric]:
     yield _gauge("raftctl_failover_automatic", "The setting `failover.automatic`", bool(status.failover_automatic))
     acks = status.durability.required_acks or 0
     yield _gauge("raftctl_required_acknowledgements", "Replicas that must have each acknowledged write", acks)
+    if status.zones:
+        text = "1 if writes would go on without this zone, and no acknowledged one would be lost; only with zones"
+        zones = GaugeMetricFamily("raftctl_zone_can_be_lost", text, labels=("zone",))
+        for zone in status.zones:
+            zones.add_metric((zone.name,), zone.can_be_lost)
+        yield zones
 
 
 def _of_tolerance(sample: Sample) -> Iterator[Metric]:

@@ -32,6 +32,7 @@ from raftctl.cluster.request_bodies import (
     UndrainRequest,
 )
 from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Member
+from raftctl.cluster.zones import by_zone
 from raftctl.controller.api import metrics
 from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
 from raftctl.controller.api.http_server import web
@@ -55,11 +56,11 @@ from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.migrations.old_names import todays_body, with_old_fields
 from raftctl.planner.engines import rules_for
-from raftctl.planner.fault_tolerance import tolerance_of_answers
+from raftctl.planner.fault_tolerance import explain_zone, tolerance_of_answers
+from raftctl.planner.refusal import not_now
 from raftctl.planner.reports import news
-from raftctl.status.advice import RESTORING
 from raftctl.status.build import build_status
-from raftctl.status.evidence import Answer
+from raftctl.status.evidence import RESTORING, Answer
 from raftctl.status.model import ClusterStatus
 from raftctl.tls import Subject, peer_subject
 
@@ -141,7 +142,7 @@ class Api:
     async def _require_start(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Answer 503 until the controller has read its log."""
         if restore := self._node.restore:
-            return _answer(503, reason="restoring", text=f"{RESTORING} `{restore.command}`")
+            return _answer(503, reason=RESTORING, text=f"it waits for the end of `{restore.command}`")
         if not self._node.started:
             return _answer(503, reason="starting", text="the controller is starting")
         return await handler(request)
@@ -205,10 +206,17 @@ class Api:
         return _json(self._node.state.history)
 
     async def explain(self, request: web.Request) -> web.Response:
-        """Predict what happens if `?member=NAME` fails; by default the primary. Only the leader answers."""
+        """Predict the loss of `?member=NAME` or `?zone=NAME`; by default the primary. Only the leader answers."""
         node, state = self._node, self._node.state
         if not node.leader.is_current:
             return self._not_leader(node.raft.status().leader)
+        if (zone := request.query.get("zone")) is not None:
+            _refuse_parameters(request, "zone")
+            if refusal := not_now(state):
+                return _refused(refused([refusal]))
+            if zone not in by_zone(state.members.values()):
+                return _answer(409, reason="unknown-zone", text=f"no member is in zone {zone!r}")
+            return _json(explain_zone(state, node.leader.view(), zone))
         member = request.query.get("member") or state.primary
         found = rules_for(state.engine).explain_loss(state, node.leader.view(), member, leader=node.name)
         return _refused(refused(found)) if isinstance(found, list) else _json(found)
@@ -396,5 +404,5 @@ def what_is_foreign(command: InitCluster, config: ControllerConfig) -> str:
     return ""
 
 
-def _identity(member: Member) -> tuple[str, ...]:
-    return member.name, member.role.value, member.raft, member.api, member.mysql or ""
+def _identity(member: Member) -> tuple[object, ...]:
+    return member.name, member.role.value, member.raft, member.api, member.mysql or "", member.vote

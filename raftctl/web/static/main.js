@@ -76,7 +76,7 @@ function draw() {
       hero(shown, fresh, items),
       el("div.columns",
         el("div", activity(shown, fresh, items), problems(shown), historyCard(shown.history, items, view)),
-        el("div", topology(shown.topology), losses(shown.losses))),
+        el("div", topology(shown.topology), shown.zones.length > 0 && zoneLosses(shown.zones), losses(shown.losses))),
       memberTable(shown.members),
     ]
     : el("section.hero.plain", el("div.verdict", el("h1", `Asking ${page.cluster ?? "the clusters"}…`), quiet("Through SSH, this can take up to 45 s.")));

@@ -156,6 +156,13 @@ function losses({ members, error }) {
   return card("losses", "What if a member were lost now?", members.length ? members.map(loss) : quiet(error ? withCode(`Not known: ${error}.`) : "Asking the leader…"));
 }
 
+function zoneLosses(zones) {
+  const loss = (one) => el("div.loss", { "data-zone": one.name, "data-can-be-lost": one.can_be_lost },
+    el("h3", el("span", `Zone ${one.name} `, el("span.quiet", `(${one.members.join(", ")})`)), one.can_be_lost ? pill("can be lost", "good") : pill("cannot be lost", "bad")),
+    one.cause && quiet(withCode(one.cause)));
+  return card("zones", "What if a zone were lost now?", zones.map(loss));
+}
+
 function memberTable(members) {
   const replication = ({ group, semi_sync: semiSync, acknowledging_replicas: replicas }) => {
     if (group) return `${group.state} ${group.reachable}/${group.members}, ${group.applier_queue} to apply`;

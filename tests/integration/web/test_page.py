@@ -16,6 +16,7 @@ from raftctl.planner.explanation import Explanation
 from tests.support.builders.backup_reports import HOUR, NOW, with_backups
 from tests.support.builders.fake_controllers import fake_cluster, make_credentials
 from tests.support.builders.member_facts import healthy, replace, with_mysql, with_mysql_state, with_state
+from tests.support.builders.zoned_facts import answers_in, zoned
 from tests.support.program import run_program
 from tests.support.programs.chromium import chromium
 from tests.support.programs.sshd import sshd
@@ -96,6 +97,17 @@ def test_text_from_servers_and_users_stays_text(browser, full_of_markup):
     assert "\\u202e" in browser.all("#problems")[0]
     assert (browser.all("img, #injected"), browser.evaluate("window.ran"), browser.errors) == ([], None, [])
     assert {text.split()[1] for text in browser.all(".command")} == {"logs", "resume"}
+
+
+def test_it_says_which_zones_can_be_lost(browser, orders):
+    serve(orders, answers_in(zoned([MARKUP, MARKUP, "b"])))
+    browser.screen(320, 800)
+    with start_web(orders.inventory) as web:
+        open_all(browser, web)
+        assert browser.all('[data-can-be-lost="false"]', "dataset.zone") == [MARKUP]
+        assert browser.all('[data-can-be-lost="true"]', "dataset.zone") == ["b"]
+        assert (browser.all("img, #injected"), browser.errors) == ([], [])
+        assert browser.evaluate("document.documentElement.scrollWidth") <= 320
 
 
 def test_the_last_backup_is_in_the_browsers_time(browser, full_of_markup):

@@ -14,8 +14,10 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
+from raftctl.planner.explanation import Explanation
 from tests.support.builders.fake_controllers import FakeCluster, Reply
 from tests.support.builders.member_facts import cluster_state, healthy, leaderless, replace, with_state
+from tests.support.builders.zoned_facts import answers_in, zoned
 
 PLAN = ["stop writes on db1", "promote db2"]
 
@@ -156,6 +158,20 @@ def test_a_refused_explanation_says_why(ready, raftctl):
     done = raftctl("explain")
     assert done.returncode == 1
     assert done.stderr.splitlines() == ["error: a failover is under way (wrong-phase)", "hint: wait for its end"]
+
+
+def test_a_zone_must_exist_and_the_leader_must_know_of_zones(orders, raftctl):
+    orders.serve(answers_in(zoned(["a&b /", "b", "c"])))
+    orders.everyone("GET /v1/explain?zone=a%26b%20%2F", (200, Explanation("db1", "primary", True, ())))
+    done = raftctl("explain", "--zone", "a&b /")
+    assert (done.returncode, done.stdout, "(needs-upgrade)" in done.stderr) == (1, "", True)
+    assert [raftctl("explain", "--zone", *more).returncode for more in (["x"], [""], ["b", "db1"])] == [2, 2, 2]
+
+
+def test_the_status_knows_a_restore_by_its_reason(ready, raftctl):
+    ready.everyone("GET /v1/member", (503, {"reason": "restoring", "text": "any words"}))
+    rows = json.loads(raftctl("status", "-o", "json", "--via", "api").stdout)["members"]
+    assert {(row["awaits_restore"], row["controller_error"], row["via"]) for row in rows} == {(True, "any words", None)}
 
 
 def test_refusal_says_why_and_what_to_do(ready, raftctl):

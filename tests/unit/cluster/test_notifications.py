@@ -14,6 +14,7 @@ from raftctl.notifications.occurrences import events_after
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.status.model import Issue, IssueCode
 from tests.support.builders import member_facts as f
+from tests.support.builders.zoned_facts import IN_ONE_ZONE, TWO_AND_TWO, answers_in, status_without, zoned
 
 replace = msgspec.structs.replace
 T0_MS = 1_800_000_000_000
@@ -306,3 +307,20 @@ def test_a_lost_member_has_its_consequences_below_it_and_its_advice_once() -> No
         1,
     )
     assert body.count("`raftctl") == 2
+
+
+def test_a_lost_zone_is_one_message_and_so_is_its_return() -> None:
+    story, kinds = Story(), ["member-unreachable", "member-unreachable", "writes-in-one-zone"]
+    assert story.show(status_without(answers_in(IN_ONE_ZONE), "db3", "db4"), 100) == [kinds]
+    assert model.body(story.messages[0]).count("To do") == 1
+    becomes_passive = replace(TWO_AND_TWO, sync_set=("db1", "db3", "db4"), passive=())
+    history = (entry(11, Event.LOCKOUT, member="db2"), entry(12, Event.SHRINK_SYNC_SET, member="db2"))
+    assert story.show(status_without(answers_in(becomes_passive)), 10, history) == [[f"-{kind}" for kind in kinds]]
+    assert story.show(status_without(answers_in(TWO_AND_TWO)), 100, history) == []
+
+
+@pytest.mark.parametrize(("lost", "teller"), [(("db1", "db2"), "w1"), (("db1", "db2", "w1"), "r1")])
+def test_a_member_without_a_vote_tells_of_the_quorum_only_if_no_voter_can(lost, teller) -> None:
+    answers = f.leaderless(answers_in(zoned("ab", "c", "ff")))
+    seen = status_without(answers, *lost)
+    assert [me for me in answers if me not in lost and Story(QuorumScheduler(), me=me).show(seen, 20)] == [teller]
