@@ -57,9 +57,9 @@ def zones_text(status: ClusterStatus) -> str:
     """Say which zones can be lost."""
     safe = [zone.name for zone in status.zones if zone.can_be_lost]
     needed = [zone.name for zone in status.zones if not zone.can_be_lost]
-    if not safe:
-        return "can lose no zone"
-    return f"can lose zone {' or '.join(safe)}" + (f", but not {' or '.join(needed)}" if needed else "")
+    if not (safe and needed):
+        return "can lose any one zone" if safe else "can lose no zone"
+    return f"can lose zone {' or '.join(safe)}, but not {' or '.join(needed)}"
 
 
 def acknowledgers_text(status: ClusterStatus) -> str:

@@ -30,7 +30,7 @@ _REMEDIES: Final[tuple[tuple[str, str | bool], ...]] = (
 
 
 def judge_layout(layout: ClusterState) -> list[ZoneTolerance]:
-    """Say which zones can be lost, wherever the primary is. Only the engine, members and settings count."""
+    """Say which zones can be lost, wherever the primary is. Faults and changes under way do not count."""
     primaries = {layout.members[name].zone: name for name in reversed(layout.data_members)}
     states = [settled(layout, name) for name in sorted(primaries.values())]
     answers = [predict_zones(state, healthy_view(state)) for state in states]
@@ -59,6 +59,7 @@ def settled(layout: ClusterState, primary: str) -> ClusterState:
         engine=layout.engine,
         members=layout.members,
         settings=layout.settings,
+        xcom_addresses=layout.xcom_addresses,
         phase=Phase.STEADY,
         epoch=1,
         primary=primary,

@@ -88,7 +88,8 @@ def judge_round_trips(layout: ClusterState, trips: RoundTrips, *, has_cluster: b
     for primary, seconds in waits.items():
         if seconds:
             what = f"as the primary, each commit waits at least {_ms(seconds)} for the network"
-            yield passed(primary, "round-trip", f"{what}, so one session makes at most {1 / seconds:,.0f} a second")
+            limit = f", so one session commits at most {1 / seconds:.0f} times a second" if seconds >= 0.001 else ""
+            yield passed(primary, "round-trip", what + limit)
     if (slowest := _longest(trips, voters, voters)) is not None:
         yield _election(layout, slowest, has_cluster=has_cluster)
 
