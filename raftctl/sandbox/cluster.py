@@ -10,6 +10,7 @@ import os
 import shlex
 import shutil
 import sys
+import threading
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -22,14 +23,15 @@ from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import parse_inventory
-from raftctl.inventory.relations import even_number
+from raftctl.inventory.model import ClusterInventory
+from raftctl.inventory.relations import even_number, require_layout
 from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
 from raftctl.sandbox.base import KILL_SECONDS, AnySandbox, MemberHost, Target
 from raftctl.sandbox.containers import ContainerSandbox
 from raftctl.sandbox.distribution import MySQLDistribution, complaints, find_or_fetch
-from raftctl.sandbox.host import SandboxHost
+from raftctl.sandbox.host import SandboxHost, stop_together
 from raftctl.sandbox.layout import Layout, SandboxMember, Shape
 from raftctl.sandbox.mysqld import greets, prepare
 from raftctl.sandbox.network import NamespaceNetwork, is_free, require_namespaces
@@ -42,6 +44,7 @@ _PORTS_SECONDS = 1.0
 _MYSQLD_START_SECONDS = 120.0
 _POLL_SECONDS = 0.02
 _STARTS_OF_A_MEMBER = 4  # a controller may restart its mysqld, for example after CLONE
+_BUILDING_NETWORK = threading.Lock()  # the hosts of a zone start together
 
 
 class Sandbox(AnySandbox):
@@ -139,13 +142,18 @@ class Sandbox(AnySandbox):
         if purge:
             shutil.rmtree(self.directory)
 
+    def freeze_hosts(self, names: Sequence[str]) -> None:
+        stop_together(map(self.host, names))
+        super().freeze_hosts(names)
+
     # --- helpers ----------------------------------------------------------------------------------
 
     def _turn_on(self, host: MemberHost) -> None:
         own = self.host(host.name)
         self._clear_the_way(own)
         if self._network:
-            self._network.ensure()
+            with _BUILDING_NETWORK:
+                self._network.ensure()
         own.power_on(timeout=_POWER_SECONDS)
 
     def _clear_the_way(self, host: SandboxHost) -> None:
@@ -221,18 +229,20 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
             layouts.save(directory, changed)
         return _sandbox(directory, changed)
     layout = layouts.plan(directory, shape)
-    _check_settings(directory, layout)
+    cluster = _check_settings(directory, layout)
     if complaint := even_number(shape.nodes + shape.witnesses):
         raise UsageError(f"a new cluster cannot have {complaint}", hint=f"use --witnesses {shape.witnesses + 1}")
+    require_layout(cluster)
     sandbox = _sandbox(directory, layout)
     layouts.save(directory, layout)
     return sandbox
 
 
-def _check_settings(directory: Path, layout: Layout) -> None:
+def _check_settings(directory: Path, layout: Layout) -> ClusterInventory:
     """Refuse a wrong setting, or a wrong file that one names, before anything is written."""
     cluster = parse_inventory(layouts.inventory(directory, layout).encode(), directory / "inventory.yaml").cluster()
     settings_for(cluster, None)
+    return cluster
 
 
 @contextlib.contextmanager
