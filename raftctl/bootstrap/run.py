@@ -20,6 +20,7 @@ from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_fo
 from raftctl.bootstrap.checks.preflight import check_cluster, check_upgrade
 from raftctl.bootstrap.checks.vip_checks import check_running
 from raftctl.bootstrap.checks.write_rate import check_write_rate
+from raftctl.bootstrap.checks.zone_checks import check_zones
 from raftctl.bootstrap.cluster_plan import find_primary, is_in_use, plan_adoption, plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
@@ -116,6 +117,7 @@ def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> li
     if not failures(findings):
         findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
     findings += check_write_rate(cluster, facts, has_cluster=has_cluster)
+    findings += check_zones(cluster, facts, has_cluster=has_cluster)
     findings += check_receivers(cluster)
     try:
         survey = BackupSurvey(cluster, _servers_of(facts), is_formed=has_cluster, repairs=False)

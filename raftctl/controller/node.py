@@ -430,6 +430,7 @@ class Node:
         of_primary = self.leader.book.latest(state.primary or state.previous_primary)
         seen = of_primary.mysql.observation if of_primary and of_primary.mysql else None
         earlier = self.leader.book.earlier(self.name)
+        unheard = self.leader.unheard(set(status.voters) - {self.name})
         return MemberFacts(
             node=report.member,
             version=__version__,
@@ -443,7 +444,7 @@ class Node:
                 voters=status.voters,
                 learners=status.learners,
             ),
-            report=msgspec.structs.replace(report, knows_version=CLUSTER_VERSION),
+            report=msgspec.structs.replace(report, knows_version=CLUSTER_VERSION, unheard=unheard),
             state=msgspec.structs.replace(state, history=(), settings=with_times(state.settings, *wanted)),
             connected=status.connected,
             quorum_contact_seconds=contact_age if contact_age is not None and math.isfinite(contact_age) else None,

@@ -36,6 +36,7 @@ CATCHING_UP: Final = frozenset(
         IssueCode.REPLICA_LAGGING,
         IssueCode.NOT_IN_SYNC_SET,
         IssueCode.DURABILITY_LOWERED,
+        IssueCode.WRITES_IN_ONE_ZONE,
     }
 )
 _NOT_ANSWERING: Final = (MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UNKNOWN)

@@ -33,7 +33,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
-from raftctl.planner import layout
+from raftctl.planner import donors, layout
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import START_AFRESH, Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
@@ -261,9 +261,8 @@ class Membership:
                 return self._steps_of_leaving(state, name)
             case BeginRebuild(member=name) | Record(member=name):
                 leaves = (f"{name} leaves {self.circle}",) if name in state.sync_set else ()
-                clone = (
-                    f"{name}'s data are replaced with a CLONE of {state.primary}'s; rows that only {name} has are lost"
-                )
+                source = f"{state.primary}'s{_or_nearer(state, state.members[name])}"
+                clone = f"{name}'s data are replaced with a CLONE of {source}; rows that only {name} has are lost"
                 is_data = name in state.data_members
                 returns = f"{name} joins {self.circle} again" if is_data else f"{name} follows {state.primary} again"
                 return (*leaves, clone, returns)
@@ -281,7 +280,7 @@ class Membership:
             lines = [f"{name} receives the log as a learner, and gets a vote once it has caught up"]
             lines += [layout.majority_text(state, name, member), *layout.zone_warnings(state, name, member)]
         if member.role is not MemberRole.WITNESS:
-            lines.append(f"{name} gets its data by CLONE from {state.primary} if it lacks them")
+            lines.append(f"{name} gets its data by CLONE from {state.primary}{_or_nearer(state, member)} if it lacks them")
             is_data = member.role is MemberRole.DATA
             lines.append(f"{name} joins {self.circle}" if is_data else f"{name} follows {state.primary}")
         return tuple(lines)
@@ -341,7 +340,7 @@ def _join(state: ClusterState, view: ClusterView) -> Step | Reshape | None:
         report = view.report(state, name)
         if name not in (*view.voters, *view.learners):
             return Reshape(view.voters, (*view.learners, name))
-        if name in view.learners and layout.should_vote(state.members[name]):
+        if name in view.learners and state.members[name].vote:
             # The learner's Raft log has reached the current state, so as a voter it will not delay decisions.
             if report is not None and report.version == state.version:
                 return Reshape((*view.voters, name), _without(view.learners, name))
@@ -461,6 +460,11 @@ def _filters(view: ClusterView, name: str) -> frozenset[str] | None:
 
 def _called(role: MemberRole) -> str:
     return "a witness, without MySQL" if role is MemberRole.WITNESS else f"a member with the role {role}"
+
+
+def _or_nearer(state: ClusterState, member: Member) -> str:
+    with_it = msgspec.structs.replace(state, members=state.members | {member.name: member})
+    return " (or from a replica in its zone)" if donors.neighbours(with_it, member.name) else ""
 
 
 def _note(note: str) -> str:

@@ -25,6 +25,7 @@ from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text
 from raftctl.planner.membership import Membership, Requested, not_steady, unknown_member
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.switch_back import steps_of_leaving
 from raftctl.planner.view import ClusterView
 
 NOTHING_TO_DO = "nothing to do: the member is healthy"
@@ -51,7 +52,8 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
         change = rules.request_switchover(state, view, target=request.target or "", by=request.by)
         if isinstance(change, list):
             return change
-        return RequestPlan(change, rules.steps_of_change(state, change), change.target)
+        steps = (*rules.steps_of_change(state, change), *steps_of_leaving(state, change.target))
+        return RequestPlan(change, steps, change.target)
     if isinstance(request, DrainRequest):
         return _plan_drain(state, view, rules.membership_rules, request)
     if isinstance(request, UndrainRequest):

@@ -20,6 +20,10 @@ def learners(stage: Stage) -> set[str]:
     return {row.name for row in stage.status().members if row.vote == "learner"}
 
 
+def passive(stage: Stage) -> tuple[str, ...]:
+    return tuple(row.name for row in stage.status().members if row.passive)
+
+
 @pytest.mark.parametrize("settings", [(), ("engine=group",)], ids=["semi-sync", "group"])
 def test_votes_come_and_go_and_lost_non_voters_stop_nothing(settings):
     with start_stage(namespaces=False, non_voters=1, settings=(*settings, *CALM)) as stage:
@@ -48,13 +52,13 @@ def test_votes_come_and_go_and_lost_non_voters_stop_nothing(settings):
 def test_commands_return_when_the_other_zones_acknowledge():
     shape = {"nodes": 4, "witnesses": 1, "zones": ("a", "a", "b", "b", "c")}
     with start_stage(namespaces=False, settings=("durability=zone", *CALM), **shape) as stage:
-        assert (stage.status().primary, stage.status().durability.passive) == ("db1", ("db2",))
+        assert (stage.status().primary, passive(stage)) == ("db1", ("db2",))
         with stage.writing() as writer:
             assert "would-lose-durability" in stage.raftctl("member", "set", "db3", "zone=a", "--yes").stderr
             run(stage, "member", "set", "db2", "zone=c")
-            assert stage.status().durability.passive == ()
+            assert passive(stage) == ()
             run(stage, "member", "set", "db3", "zone=a")
-            assert stage.status().durability.passive == ("db3",)
+            assert passive(stage) == ("db3",)
 
             stage.sandbox.add(witness=False, vote=False, zone="far")
             run(stage, "member", "add", "r1")

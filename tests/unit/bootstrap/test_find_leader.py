@@ -9,6 +9,7 @@ import pytest
 
 from raftctl.bootstrap.formation import leader_among, wait_for_leader
 from raftctl.errors import NoQuorumError
+from tests.support.builders.member_facts import member
 
 FOLLOWER = SimpleNamespace(raft=SimpleNamespace(state="follower"))
 
@@ -23,5 +24,5 @@ def test_each_silent_controller_is_a_cause() -> None:
     answers: Any = {"db1": "refused", "db2": "db2: no SSH", "db3": FOLLOWER}
     api: Any = SimpleNamespace(fetch_all=lambda *_: answers)
     with pytest.raises(NoQuorumError) as caught:
-        wait_for_leader(api, answers, timeout=0)
+        wait_for_leader(api, {name: member(name) for name in answers}, timeout=0)
     assert caught.value.causes[1:] == ("db1: refused", "db2: no SSH")
