@@ -18,6 +18,7 @@ from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
+from raftctl.cluster.zones import is_zoned
 from raftctl.controller.mysqld.executor import accounts_marks, login_mark
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.hosts.reach import reach
@@ -192,7 +193,7 @@ def read_status(api: ApiClient, members: Mapping[str, Member]) -> ClusterStatus:
 def wait_for_zones(api: ApiClient, members: Mapping[str, Member], *, timeout: float) -> None:
     """Wait until exactly the replicas outside the primary's zone acknowledge. Raises RaftctlError."""
     state = wait_for_leader(api, members, timeout=timeout).state
-    if late := wait_for_durability(api, state, timeout=timeout):
+    if is_zoned(state) and (late := wait_for_durability(api, state, timeout=timeout)):
         hint = "the controllers go on with it: see `raftctl status`"
         raise RaftctlError(f"durability: zone is not in force after {timeout:g} s", causes=[late], hint=hint)
 

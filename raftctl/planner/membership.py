@@ -280,7 +280,8 @@ class Membership:
             lines = [f"{name} receives the log as a learner, and gets a vote once it has caught up"]
             lines += [layout.majority_text(state, name, member), *layout.zone_warnings(state, name, member)]
         if member.role is not MemberRole.WITNESS:
-            lines.append(f"{name} gets its data by CLONE from {state.primary}{_or_nearer(state, member)} if it lacks them")
+            source = state.primary + _or_nearer(state, member)
+            lines.append(f"{name} gets its data by CLONE from {source} if it lacks them")
             is_data = member.role is MemberRole.DATA
             lines.append(f"{name} joins {self.circle}" if is_data else f"{name} follows {state.primary}")
         return tuple(lines)
@@ -464,7 +465,7 @@ def _called(role: MemberRole) -> str:
 
 def _or_nearer(state: ClusterState, member: Member) -> str:
     with_it = msgspec.structs.replace(state, members=state.members | {member.name: member})
-    return " (or from a replica in its zone)" if donors.neighbours(with_it, member.name) else ""
+    return " (or from its own zone)" if donors.neighbours(with_it, member.name) else ""
 
 
 def _note(note: str) -> str:
