@@ -114,4 +114,5 @@ def _host(member: Member, config: controller.ControllerConfig) -> InventoryHost:
         services=config.services.socket,
         zone=member.zone,
         priority=member.priority,
+        vote=member.vote,
     )

@@ -152,12 +152,12 @@ def _should_survive(state: ClusterState, view: ClusterView, name: str) -> bool:
 def predict_zones(state: ClusterState, view: ClusterView) -> tuple[ZoneTolerance, ...]:
     """Say for each zone whether it can be lost. A member without a zone is taken to survive."""
     essential, found = set(_essential(state, view)), []
-    causes: dict[object, str] = {}  # one answer serves all zones that have only members without a vote
+    answers: dict[object, ZoneExplanation] = {}  # one serves all zones that have only members without a vote
     for zone, names in by_zone(state.members.values()).items():
         kind = frozenset(essential.intersection(names)), _is_silent(state, view, names)
-        if kind not in causes:
-            causes[kind] = explain_zone(state, view, zone).cause
-        found.append(ZoneTolerance(zone, names, can_be_lost=not causes[kind], cause=causes[kind] or None))
+        if kind not in answers:
+            answers[kind] = explain_zone(state, view, zone)
+        found.append(ZoneTolerance(zone, names, answers[kind].can_be_lost, answers[kind].cause or None))
     return tuple(found)
 
 

@@ -9,6 +9,7 @@ from typing import Final
 from raftctl.bootstrap.checks.finding import Finding, failure, passed
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, run_python
+from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 
@@ -88,7 +89,8 @@ def measure_round_trips(hosts: Sequence[InventoryHost]) -> RoundTrips:
     def measure(host: InventoryHost) -> dict[tuple[str, str], float]:
         others = [other for other in hosts if other is not host]
         places = json.dumps([(other.address, other.api_port) for other in others])
-        times = run_python(reach(host), _CONNECT, [places, "time"], list[float | None])
+        prefix = in_its_network(host, may_share=True)
+        times = run_python(reach(host), _CONNECT, [places, "time"], list[float | None], prefix=prefix)
         return {(host.name, other.name): took for other, took in zip(others, times, strict=True) if took is not None}
 
     answers = ask_hosts(hosts, measure, 2 * SCRIPT_SECONDS).values()

@@ -24,12 +24,13 @@ def run_python(
     kind: type[T],
     *,
     data: bytes = b"",
+    prefix: Sequence[str] = (),
     timeout: float = SCRIPT_SECONDS,
 ) -> T:
     """Run `script` with the host's Python and decode the JSON that it prints. `data` is its standard input.
 
     Raises HostError. The script can only import the standard library, and must work with Python 3.6."""
-    result = machine.run(python_command(machine.python, script, *arguments), data=data, timeout=timeout)
+    result = machine.run([*prefix, *python_command(machine.python, script, *arguments)], data=data, timeout=timeout)
     try:
         return from_json(result.stdout, kind)
     except msgspec.DecodeError as error:
