@@ -20,6 +20,7 @@ from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_fo
 from raftctl.bootstrap.checks.preflight import check_cluster, check_upgrade
 from raftctl.bootstrap.checks.vip_checks import check_running
 from raftctl.bootstrap.checks.write_rate import check_write_rate
+from raftctl.bootstrap.checks.zone_checks import check_zones
 from raftctl.bootstrap.cluster_plan import find_primary, is_in_use, plan_adoption, plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import (
@@ -47,7 +48,7 @@ from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoin
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Member, Phase, Settings
+from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_layout
@@ -116,6 +117,7 @@ def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> li
     if not failures(findings):
         findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
     findings += check_write_rate(cluster, facts, has_cluster=has_cluster)
+    findings += check_zones(cluster, facts, has_cluster=has_cluster)
     findings += check_receivers(cluster)
     try:
         survey = BackupSurvey(cluster, _servers_of(facts), is_formed=has_cluster, repairs=False)
@@ -198,7 +200,7 @@ class _Bootstrap:
         else:
             primary = writable_server(facts)
             servers, findings = plan_servers(
-                self._cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True
+                self._cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True, state=state
             )
             if state is not None and self._ignores_filters:
                 findings += check_upgrade(self._cluster, facts, state)
@@ -256,7 +258,10 @@ class _Bootstrap:
 
     def _wait_until_healthy(self) -> None:
         api = api_of(self._cluster)
-        status = formation.wait_until_healthy(api, self._members, timeout=self._timeout, progress=self._progress)
+        wait = partial(formation.wait_until_healthy, api, self._members, timeout=self._timeout, progress=self._progress)
+        if (status := wait()).durability.mode == ZONE_DURABILITY:
+            formation.wait_for_zones(api, self._members, timeout=self._timeout)
+            status = wait()  # a replica leaves the sync set for a moment to become passive
         self._report.primary = status.primary or ""
 
     @property

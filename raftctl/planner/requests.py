@@ -25,6 +25,7 @@ from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text
 from raftctl.planner.membership import Membership, Requested, not_steady, unknown_member
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.switch_back import steps_of_leaving
 from raftctl.planner.view import ClusterView
 
 NOTHING_TO_DO = "nothing to do: the member is healthy"
@@ -51,7 +52,8 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
         change = rules.request_switchover(state, view, target=request.target or "", by=request.by)
         if isinstance(change, list):
             return change
-        return RequestPlan(change, rules.steps_of_change(state, change), change.target)
+        steps = (*rules.steps_of_change(state, change), *steps_of_leaving(state, change.target))
+        return RequestPlan(change, steps, change.target)
     if isinstance(request, DrainRequest):
         return _plan_drain(state, view, rules.membership_rules, request)
     if isinstance(request, UndrainRequest):
@@ -60,7 +62,15 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
     if isinstance(command, list):
         return command or RequestPlan(None, (NOTHING_TO_DO,))
     name = request.member.name if isinstance(request, AddRequest) else request.name
-    return RequestPlan(command, rules.membership_rules.steps(state, command), name)
+    steps = rules.membership_rules.steps(state, command)
+    if (version := command.needs_version) > state.cluster_version:
+        if isinstance(rise := raise_version(state, view, version, by=request.by), list):
+            return rise
+        steps = (
+            f"cluster version: {state.cluster_version} -> {version}. This ends the way back to raftctl 1.1.0",
+            *steps,
+        )
+    return RequestPlan(command, steps, name)
 
 
 def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequest) -> RequestPlan | list[Refusal]:
