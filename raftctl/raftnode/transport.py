@@ -330,7 +330,7 @@ class PeerTransport:
         def closed(connection: PeerConnection, reason: str) -> None:
             self._closed(connection, reason, host)
 
-        handshake = AcceptorHandshake(me=self._later or self._me, is_peer=self._is_peer)
+        handshake = AcceptorHandshake(me=self._me, is_peer=self._is_peer, later=self._later)
         return self._connection(handshake, self._opened, closed)
 
     def _not_accepted(self, host: str, error: OSError) -> None:

@@ -163,13 +163,14 @@ class DiallerHandshake:
 class AcceptorHandshake:
     """The handshake on the side that accepted the connection.
 
-    The constructor takes a callback `is_peer`. It says whether a certificate belongs to a member of the cluster."""
+    The constructor takes a callback `is_peer`. It says whether a certificate belongs to a member of the cluster.
+    `later`: this node's identity in a later incarnation that it has heard of. It tells those who have not."""
 
     dialled: Final = False
     protocol: int | None = None  # agreed on in `answer`
 
-    def __init__(self, *, me: Identity, is_peer: Callable[[Subject], bool]) -> None:
-        self._me = me
+    def __init__(self, *, me: Identity, is_peer: Callable[[Subject], bool], later: Identity | None = None) -> None:
+        self._me, self._later = me, later
         self._is_peer = is_peer
         self._certified: Subject | None = None
 
@@ -183,11 +184,12 @@ class AcceptorHandshake:
 
         Raises Refused. The caller must then send `Refused.reply` before it closes the connection."""
         hello = _decode(body, _Hello)
-        reason = _objection(self._me, hello, self._certified)
+        me = self._later if self._later and hello.identity.incarnation < self._later.incarnation else self._me
+        reason = _objection(me, hello, self._certified)
         if reason is None and not self._is_peer(hello.identity.subject):
             reason = PeerRefusal.UNKNOWN_PEER
         if reason is not None:
-            reply = frame(_encode(_Refused(reason, self._me.incarnation, self._me.branch)))
+            reply = frame(_encode(_Refused(reason, me.incarnation, me.branch)))
             refused = Refused(reason, _whose(self._certified, hello.identity.subject), reply=reply)
             if reason is PeerRefusal.NEWER_INCARNATION and self._is_peer(hello.identity.subject):
                 refused.incarnation, refused.branch = hello.identity.incarnation, hello.identity.branch
