@@ -22,8 +22,10 @@ from raftctl.cluster.state import (
     ClusterState,
     Engine,
     HistoryEntry,
+    Member,
     MemberRole,
     Phase,
+    Settings,
 )
 from raftctl.cluster.versions import unwrap
 
@@ -104,7 +106,7 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
         return Rejection.ALREADY_INITIALIZED
     members = {m.name: m for m in command.members}
     data = {m.name for m in command.members if m.role is MemberRole.DATA}
-    if any(membership.what_is_wrong(member) for member in command.members):
+    if any(membership.what_is_wrong(member) or membership.lacks_its_vote(member) for member in command.members):
         return Rejection.INVALID_MEMBER
     if membership.share_a_name_or_address(command.members):
         return Rejection.ADDRESS_IN_USE
@@ -129,8 +131,16 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
     target = state.members.get(command.target)
     if target is None or target.role is MemberRole.WITNESS or target.name not in command.survivors:
         return Rejection.NOT_ELIGIBLE
-    if not set(command.survivors) <= set(state.members):
+    survivors = set(command.survivors)
+    if not {*survivors, *command.demoted} <= set(state.members):
         return Rejection.UNKNOWN_MEMBER
+    if not set(command.promoted) <= survivors or survivors & set(command.demoted):
+        return Rejection.INVALID_SET
+    state = _with_forced_roles(state, command)
+    if command.settings is not None:
+        if not are_valid_settings(command.settings, state.data_members, state.engine):
+            return Rejection.INVALID_SETTINGS
+        state = _with_settings(state, command.settings)
     return replace(
         state,
         phase=Phase.PROMOTING,
@@ -141,7 +151,6 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         incarnation=command.incarnation,
         branch=command.branch,
         failover_cause="",
-        members=state.members | {target.name: replace(target, role=MemberRole.DATA)},
         primary=command.target,
         required_gtids=command.certificate,
         sync_set=(command.target,),
@@ -152,11 +161,35 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         locked=tuple(m for m in state.data_members if m != command.target),
         joining=tuple(m for m in state.joining if m != command.target),
         leaving="",  # membership changes from before the disaster must be requested again
-        retiring=(),
         rebuilds={},
         drains={},
         xcom_addresses={},  # these addresses belonged to the lost MySQL group
     )
+
+
+def _with_forced_roles(state: ClusterState, command: c.ForceMembers) -> ClusterState:
+    """Swap roles and votes. Of the earlier changes to the role `async`, only those of lost non-voters go on.
+
+    A lost data member may still acknowledge to a surviving one, or take that one's new group for its own. Only a data
+    member's account is locked (rule R6). So if one survives, the lost ones retire as usual, once they are back."""
+    state = membership.cancel_retirement(state, (*command.survivors, *state.voting_members))
+    data = set(state.data_members)
+    retiring = {*state.retiring, *(data & set(command.demoted) if data & set(command.survivors) else ())}
+    members = state.members | {m: swapped(state.members[m], vote=True) for m in (command.target, *command.promoted)}
+    for name in command.demoted:
+        members[name] = replace(members[name], vote=False) if name in retiring else swapped(members[name], vote=False)
+    return replace(state, members=members, retiring=tuple(sorted(retiring)))
+
+
+def swapped(member: Member, *, vote: bool) -> Member:
+    """Return the member after its region has got the cluster (`vote`), or lost it. A witness keeps its role."""
+    role = MemberRole.DATA if vote else MemberRole.ASYNC
+    return replace(member, vote=vote, role=member.role if member.role is MemberRole.WITNESS else role)
+
+
+def _with_settings(state: ClusterState, settings: Settings) -> ClusterState:
+    after = timers.with_settings(state, settings)
+    return replace(after, settings_number=state.settings_number + 1, settings_before=timers.asked_for(state))
 
 
 def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterState | Rejection:
@@ -173,11 +206,7 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return Rejection.INVALID_SETTINGS
     if not are_valid_settings(command.settings, state.lasting_data_members, state.engine):
         return Rejection.INVALID_SETTINGS
-    after = replace(
-        timers.with_settings(state, command.settings),
-        settings_number=state.settings_number + 1,
-        settings_before=timers.asked_for(state),
-    )
+    after = _with_settings(state, command.settings)
     if command.settings.durability_policy != "available":
         return after
     # The policy `available` never requires more acknowledgements than there are replicas in the sync set.
@@ -251,8 +280,7 @@ def _member(command: c.AnyCommand) -> str:
 def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
     match command:
         case c.ChangeSettings():
-            then, now = msgspec.structs.asdict(timers.asked_for(before)), msgspec.structs.asdict(command.settings)
-            return {name: f"{then[name]} -> {value}" for name, value in now.items() if value != then[name]}
+            return _changed_settings(before, command.settings)
         case c.Record():
             return dict(command.detail)
         case c.BeginFailover():
@@ -266,9 +294,11 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
                 "certificate": str(command.certificate),
             } | ({"passive": list(command.passive)} if command.passive else {})
         case c.AddMember():
-            return {"role": command.member.role.value, "address": command.member.raft}
+            without_vote = {} if command.member.vote else {"vote": "false"}
+            return {"role": command.member.role.value, "address": command.member.raft} | without_vote
         case c.SetMember():
             wanted = {"role": command.role, "zone": command.zone, "priority": command.priority}
+            wanted["vote"] = None if command.vote is None else str(command.vote).lower()
             return {name: str(value) for name, value in wanted.items() if value is not None}
         case c.PauseFailover() | c.DrainMember() if command.seconds:
             return {"until": maintenance.utc(maintenance.until_ms(command))}
@@ -281,9 +311,16 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
                 "incarnation": command.incarnation,
                 "survivors": list(command.survivors),
                 "certificate": str(command.certificate),
+                **({"promoted": list(command.promoted), "demoted": list(command.demoted)} if command.promoted else {}),
+                **(_changed_settings(before, command.settings) if command.settings else {}),
             }
         case _:
             return {}
+
+
+def _changed_settings(before: ClusterState, settings: Settings) -> dict[str, str]:
+    then, now = msgspec.structs.asdict(timers.asked_for(before)), msgspec.structs.asdict(settings)
+    return {name: f"{then[name]} -> {value}" for name, value in now.items() if value != then[name]}
 
 
 def _history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry, ...]:

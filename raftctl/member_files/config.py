@@ -109,7 +109,11 @@ def load(path: str | Path) -> ControllerConfig:
 
 
 def dump(config: ControllerConfig) -> bytes:
-    text: str = yaml.safe_dump(msgspec.to_builtins(config), sort_keys=False, allow_unicode=True)
+    values = msgspec.to_builtins(config)
+    for peer in values["peers"].values():
+        if peer["vote"]:  # as earlier releases wrote it
+            del peer["vote"]
+    text: str = yaml.safe_dump(values, sort_keys=False, allow_unicode=True)
     return text.encode()
 
 

@@ -12,10 +12,9 @@ from pathlib import Path
 import msgspec
 
 from raftctl.cluster.apply import apply, apply_entry
-from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.versions import read_snapshot
+from raftctl.cluster.versions import read_snapshot, wrap
 from raftctl.consensus.types import EntryKind
 from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError
@@ -104,7 +103,8 @@ def _branch(directory: Path, settings: config.ControllerConfig, before: int, com
             shutil.rmtree(leftover, ignore_errors=True)
         _require_effect(_state_of(recovered), command)
         shutil.copytree(old, draft)
-        forced_membership.make_sole_voter(draft, **identity, learners=command.learners, command=pack(command))
+        entry = wrap(command, command.needs_version)
+        forced_membership.make_sole_voter(draft, **identity, learners=command.learners, command=entry)
         sync_directory(draft)
         draft.rename(new)
         sync_directory(directory)

@@ -38,8 +38,9 @@ from raftctl.member_files.forced_log import LogEnd
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.observe.running_facts import with_replication_options
 from raftctl.mysql.profile import profile_for
-from raftctl.mysql.replication.replica import stop_receiving
+from raftctl.mysql.replication.replica import clear_delay, stop_receiving
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_again
 from raftctl.runner.lock import FORCE_FILE, lock_this_machine
@@ -160,6 +161,7 @@ def _ask_mysql(cluster: ClusterInventory, host: InventoryHost, probe: SurvivorPr
         try:
             with connect(own_endpoint(host, secrets), connect_timeout=ASK_SECONDS, timeout=ASK_SECONDS) as conn:
                 seen = msgspec.structs.replace(observe(conn), group=profile_for(cluster.engine).read_group(conn))
+                seen = with_replication_options(conn, seen) if seen.channel else seen
                 return msgspec.structs.replace(probe, mysql=seen, mysql_answers=True)
         except MySQLError as failure:
             error = str(failure)
@@ -200,7 +202,9 @@ def force(
                 if host.has_mysql:
                     kill_mysqld(host, timeout=CALL_SECONDS)
             if cluster.engine is Engine.GROUP:
-                _end_old_group([cluster.host(name) for name in (*plan.replicas, plan.target)])
+                _end_old_group([cluster.host(name) for name in _old_group(plan)])
+                if plan.target not in _old_group(plan):
+                    _end_delay(cluster, plan.target)
             donor, command = _choose_donor(survivors, plan, by=by)
             progress(f"{donor.name} has the longest log: the cluster continues from this Raft log")
             changing, stopped = stopped, []
@@ -244,6 +248,19 @@ def _came_back(causes: list[str], reason: ForceReason) -> RefusedError:
     return RefusedError("cancelled, because a lost host came back", reason=reason.value, causes=causes, hint=hint)
 
 
+def _old_group(plan: ForcePlan) -> list[str]:
+    """Return the survivors that may be in the old MySQL group, the new primary last."""
+    is_outside = any(member.name == plan.target for member in plan.swap.promoted)
+    return [*plan.replicas] if is_outside else [*plan.replicas, plan.target]
+
+
+def _end_delay(cluster: ClusterInventory, name: str) -> None:
+    """Let a delayed replica apply what it has. In a MySQL group, its controller does not look for a delay."""
+    with log_in(own_endpoint(cluster.host(name), _secrets(cluster))) as conn:
+        if with_replication_options(conn, observe(conn)).by_hand.delay_seconds:
+            clear_delay(conn, timeout=CALL_SECONDS)
+
+
 def _end_old_group(members: Sequence[InventoryHost]) -> None:
     """End the old Group Replication group by killing the mysqld of each member.
 
@@ -265,11 +282,14 @@ def _choose_donor(
         by=by,
         incarnation=number,
         survivors=plan.survivors,
-        learners=tuple(name for name in (*plan.survivors, *plan.excluded) if name != donor.name),
+        learners=tuple(name for name in (*plan.survivors, *plan.excluded, *plan.readers) if name != donor.name),
         target=plan.target,
         certificate=plan.certificate,
         why="; ".join(plan.losses),
         branch=random.token_hex(4),
+        promoted=tuple(member.name for member in plan.swap.promoted),
+        demoted=tuple(member.name for member in plan.swap.demoted),
+        settings=plan.swap.settings,
     )
     return donor, command
 
@@ -352,11 +372,13 @@ def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, *, timeout:
 def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
     """Return the steps of the plan, one line each. `in_group`: the members form a MySQL group."""
     others = [name for name in plan.survivors if name != plan.target]
+    restarted = ", ".join(_old_group(plan) if plan.swap.promoted else plan.survivors) if in_group else ""
     lines = [
         f"stop the controllers of {', '.join(plan.survivors)}",
         *(f"kill the mysqld and the controller of {name}. It returns as a new member" for name in plan.fence),
-        *([f"restart the mysqlds of {', '.join(plan.survivors)}: the old MySQL group ends"] * in_group),
+        *([f"restart the mysqlds of {restarted}: the old MySQL group ends"] if restarted else []),
         "continue the cluster from the newest Raft log of the remaining members",
+        *plan.swap.plan,
         f"make {plan.target} the primary in epoch {plan.epoch}"
         + (
             "; it starts a new MySQL group and accepts writes"
@@ -366,6 +388,8 @@ def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
     ]
     if others:
         lines.append(f"let {', '.join(others)} join again, and compare their data with {plan.target}")
+    if plan.readers:
+        lines.append(f"let {', '.join(plan.readers)} follow {plan.target}, still without a vote")
     away = [name for name in plan.excluded if name not in plan.fence]
     if away:
         lines.append(

@@ -1,6 +1,7 @@
 """Plan `raftctl force-members`: continue after the majority is lost (rule R10).
 
 The operator names the survivors. All other members are excluded. The plan says who becomes primary and what is lost.
+Naming members that do not vote promotes them (`planner.region`). Those that are not named only go on as readers.
 
 raftctl cannot prove that an excluded member is gone, so the operator must confirm it. If an excluded member still
 answers, the plan is refused. Exception: with `--fence`, raftctl may stop that member's mysqld over SSH."""
@@ -17,6 +18,8 @@ from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
+from raftctl.planner.layout import should_vote
+from raftctl.planner.region import GROUP_MEMBERS_MAX, Swap, plan_swap
 from raftctl.planner.view import ClusterView
 
 
@@ -63,7 +66,22 @@ class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def unfit(self) -> str:
         """Why this member may lack rows although it has their GTIDs, or could not take over. "" if it is fit."""
-        return self.facts.report.unfit if self.facts else ""
+        if self.facts is None or self.votes:
+            return self.facts.report.unfit if self.facts else ""
+        if self.facts.state.engine.traits.vets_members and self.mysql and self.mysql.by_hand.filters:
+            return f"it has {', '.join(self.mysql.by_hand.filters)}, which a member of a group must not have"
+        return self.facts.report.unfit or self.facts.report.fitness.unfit_as_data
+
+    @property
+    def votes(self) -> bool:
+        """Whether its controller answers, and its own log gives it a vote."""
+        own = self.facts.state.members.get(self.facts.node) if self.facts else None
+        return own is not None and should_vote(own)
+
+    @property
+    def delay_seconds(self) -> int:
+        """The SOURCE_DELAY of a member that does not vote."""
+        return self.mysql.by_hand.delay_seconds if self.mysql and not self.votes else 0
 
     @property
     def forgot(self) -> bool:
@@ -87,7 +105,8 @@ class ForcePlan(msgspec.Struct, frozen=True, kw_only=True):
     """What `raftctl force-members` will do. `target` becomes the primary.
 
     `replicas`: the other surviving data members. `fence`: excluded members that still answer and must be fenced first.
-    `lost`: the known transactions that `target` lacks. `losses`: text for the operator, one line per possible loss."""
+    `lost`: the known transactions that `target` lacks. `losses`: text for the operator, one line per possible loss.
+    `readers`: members without a vote that are neither survivors nor excluded."""
 
     cluster: str
     incarnation: int
@@ -100,6 +119,8 @@ class ForcePlan(msgspec.Struct, frozen=True, kw_only=True):
     certificate: GTIDSet
     lost: GTIDSet
     losses: tuple[str, ...]
+    readers: tuple[str, ...] = ()
+    swap: Swap = Swap()
 
     @property
     def known_lost(self) -> int:
@@ -142,7 +163,9 @@ class _Survey:
         states = (facts.state for facts in self.answers.values())
         self.state = max(states, key=lambda state: (state.incarnation, state.version), default=ClusterState())
         self.members = {**members, **self.state.members}
-        self.excluded = tuple(sorted(set(self.members) - set(survivors)))
+        self.non_voters = {m for m, member in self.members.items() if not should_vote(member)}
+        self.readers = {m for m in self.non_voters - set(survivors) if _only_follows(self.state, probes.get(m))}
+        self.excluded = tuple(sorted(set(self.members) - set(survivors) - self.readers))
         self.fence = tuple(m for m in self.excluded if m in probes and probes[m].answers)
         self.serving = [m for m, found in probes.items() if _accepts_writes(self.state, m, found.mysql)]
 
@@ -153,7 +176,7 @@ class _Survey:
         self.sound = {m: gtids for m, gtids in self.held.items() if not (probes[m].damage or probes[m].unfit)}
 
         self.still_serving = [m for m in self.serving if m in self.held]
-        self.chosen = target or next(iter(self.still_serving), "") or _choose(self.state, self.members, self.sound)
+        self.chosen = target or next(iter(self.still_serving), "") or _choose(self)
 
 
 def judge_force(
@@ -192,23 +215,33 @@ def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | Non
     return seen.group.is_primary and seen.group.has_majority
 
 
+def _only_follows(state: ClusterState, found: SurvivorProbe | None) -> bool:
+    """Whether nothing shows that a member without a vote in `state` has got one since, or follows a second cluster."""
+    if found is None:
+        return True
+    own = found.facts.state if found.facts else state
+    is_rival = own.incarnation >= state.incarnation and own.branch != state.branch
+    return not (found.votes or is_rival or (found.mysql and found.mysql.accepts_writes))
+
+
 def _may_become_primary(members: Mapping[str, Member], name: str, target: str) -> bool:
     """Whether this member can become the primary.
 
-    An async member never acknowledged any write, so it qualifies only if the operator names it as `target`."""
+    An async member never acknowledged any write, so one that votes qualifies only as the operator's `target`."""
     role = members[name].role
-    return role is MemberRole.DATA or (name == target and role is MemberRole.ASYNC)
+    return role is MemberRole.DATA or (role is MemberRole.ASYNC and (name == target or not members[name].vote))
 
 
-def _choose(state: ClusterState, members: Mapping[str, Member], held: Mapping[str, GTIDSet]) -> str:
-    """Choose the new primary. `held` maps each candidate to its GTID set.
+def _choose(survey: _Survey) -> str:
+    """Choose the new primary among the sound members.
 
     The best candidate has every transaction that the others have. If no such candidate exists, rank them by:
     (1) has `state.required_gtids`, so it is not known to lack data; (2) was the primary; (3) most transactions."""
-    primary = state.last_primary
+    state, members, held, primary = survey.state, survey.members, survey.sound, survey.state.last_primary
     complete = [m for m in held if all(other <= held[m] for other in held.values())]
     if complete:
-        return min(complete, key=lambda m: (m != primary, m in state.drains, -members[m].priority, m))
+        avoided = {m: (m in survey.non_voters, survey.probes[m].delay_seconds, m in state.drains) for m in complete}
+        return min(complete, key=lambda m: (m != primary, avoided[m], -members[m].priority, m))
     return max(held, key=lambda m: (state.required_gtids <= held[m], m == primary, held[m].count(), m), default="")
 
 
@@ -225,18 +258,19 @@ def _voters(probes: Mapping[str, SurvivorProbe], survivors: Collection[str]) -> 
 def _is_needed(survey: _Survey) -> Iterable[ForceRefusal]:
     """Refuse `force-members` if the survivors can elect a leader and accept writes without it.
 
-    Case 1: the survivors are a majority of the members, and also of the Raft voters. (New members do not vote yet.)
+    Case 1: the survivors are a majority of the voting members, and also of the Raft voters. (New ones vote later.)
     Case 2: an earlier `force-members` has finished (`is_done`), and every voter is a survivor."""
     reports = {m: report for m in survey.held if (report := _current_report(survey.probes[m]))}
     works = survey.serving or survey.rules.continues_by_itself(survey.state, reports)
     keeps_primary = set(survey.serving) <= set(survey.survivors)
     if not works or (keeps_primary and _has_rival(survey)):
         return
-    answering, voters, members = set(survey.answers), set(survey.voters), survey.members
+    voters, members = set(survey.voters), survey.members.keys() - survey.non_voters
+    answering = set(survey.answers)
     is_done = survey.serving and not survey.fence and len({f.state.branch for f in survey.answers.values()}) == 1
     without_a_vote = voters and len(answering & voters) <= len(voters) // 2
-    if len(answering) > len(members) // 2 and not without_a_vote:
-        text = f"{len(answering)} of {len(members)} members are a majority: they continue without this command"
+    if (count := len(answering & members)) > len(members) // 2 and not without_a_vote:
+        text = f"{count} of {len(members)} members are a majority: they continue without this command"
         yield ForceRefusal(ForceReason.NOT_NEEDED, text)
     elif is_done and voters and voters <= answering:
         text = "this command is not needed: the survivors accept writes, and they are the only voters"
@@ -276,6 +310,8 @@ def _data_member_survives(survey: _Survey) -> Iterable[ForceRefusal]:
         text = "none of the survivors is a data member"
         if replicas := [name for name in survey.survivors if survey.members[name].role is MemberRole.ASYNC]:
             text += f"; {' or '.join(f'`--to {name}`' for name in replicas)} promotes an async member"
+        if readers := [name for name in sorted(survey.readers) if survey.members[name].mysql]:
+            text += f"; to promote {' or '.join(readers)}, name it too"
         yield ForceRefusal(ForceReason.NO_TARGET, text)
 
 
@@ -418,7 +454,25 @@ def _plan(survey: _Survey) -> ForcePlan:
         certificate=survey.held[chosen],
         lost=lost,
         losses=tuple(_losses(survey, lost)),
+        readers=tuple(sorted(survey.readers)),
+        swap=_swap(survey),
     )
+
+
+def _swap(survey: _Survey) -> Swap:
+    """Give the lost members' votes to the survivors that have none. A delayed or filtered replica stays what it is."""
+    state, chosen, probes = survey.state, survey.chosen, survey.probes
+    named = sorted(survey.non_voters & set(survey.survivors), key=lambda m: (m != chosen, m))
+    data = [
+        m for m in named if m == chosen or (m in survey.running and not (probes[m].unfit or probes[m].delay_seconds))
+    ]
+    if not data:
+        return Swap()
+    if not state.engine.traits.uses_channel:
+        data = data[: GROUP_MEMBERS_MAX - len(set(state.data_members) & set(survey.survivors))]
+    witnesses = [m for m in named if survey.members[m].role is MemberRole.WITNESS]
+    lost = [m for m in survey.excluded if m in state.members and m not in survey.non_voters]
+    return plan_swap(state, promoted=(*data, *witnesses), demoted=lost)
 
 
 def _known(survey: _Survey) -> GTIDSet:
@@ -435,6 +489,11 @@ def _losses(survey: _Survey, lost: GTIDSet) -> Iterable[str]:
     for other in held:
         if alone := held[other] - held[target]:
             yield f"{other} has {alone.count()} transactions that {target} lacks. {other} is rebuilt without them"
+    for name, found in survey.probes.items():
+        if name in survey.readers and found.mysql and (alone := found.mysql.holds - held[target]):
+            yield f"{name} has {alone.count()} transactions that {target} lacks. To keep them, name {name} too"
+    if delay := survey.probes[target].delay_seconds:
+        yield f"{target} loses its delay of {delay} s. Writes wait until it has applied all that it has received"
     yield _about_acknowledged_writes(survey)
     for name in survey.running:
         if said := survey.probes[name].damage:
@@ -475,14 +534,18 @@ def continue_without(state: ClusterState, view: ClusterView, missing: Collection
 
     Return "" if that advice would be wrong or too early. That is so in three cases: the leader has just started,
     one of these members has a running mysqld, or no other data member reports to the leader."""
-    survivors = [m for m in sorted(state.members) if m not in missing and view.report(state, m)]
+    survivors = [m for m in _with_votes(state) if m not in missing and view.report(state, m)]
     is_new = view.listening_seconds < state.settings.silence_deadline
     if is_new or not {*survivors} & {*state.data_members} or any(view.up(state, m) for m in missing):
         return ""
     return f". If a missing host is permanently lost, run `raftctl force-members {' '.join(survivors)}`"
 
 
+def _with_votes(state: ClusterState) -> list[str]:
+    return sorted(name for name, member in state.members.items() if should_vote(member))
+
+
 def choose_data(state: ClusterState) -> str:
     """Return a hint for an error message: the user must choose which member's data to keep."""
-    command = f"raftctl force-members {' '.join(sorted(state.members))} --to NAME"
+    command = f"raftctl force-members {' '.join(_with_votes(state))} --to NAME"
     return f". Choose the member whose data you want to keep: `{command}`"

@@ -11,6 +11,7 @@ from raftctl.cli.confirmation import DryRun, Yes, approved, require_a_name, warn
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
+from raftctl.errors import RaftctlError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
@@ -19,20 +20,85 @@ Target = Annotated[
     str | None,
     typer.Option("--to", metavar="NAME", autocompletion=members, help="The new primary [default: the best one]."),
 ]
+Zone = Annotated[str | None, typer.Option("--zone", metavar="ZONE", help="Choose the best data member of this zone.")]
+Region = Annotated[
+    list[str] | None,
+    typer.Option("--region", metavar="ZONE", help="Also move all votes and data members there. Repeat for each zone."),
+]
+KeepAsync = Annotated[
+    list[str] | None,
+    typer.Option(metavar="NAME", autocompletion=members, help="With --region: leave this read replica as it is."),
+]
 
 
 @with_options
-def switchover(options: Options, to: Target = None, dry_run: DryRun = False, yes: Yes = False) -> None:
+def switchover(
+    options: Options,
+    to: Target = None,
+    zone: Zone = None,
+    region: Region = None,
+    keep_async: KeepAsync = None,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
     """Move the primary to another member, without losing a write.
 
     For planned work, while the primary is healthy. Writes pause for less than a second. If the primary is not healthy,
     use `raftctl failover`.
 
+    With --region, the members of these zones become data members with a vote, and all others async members without
+    one. If that is interrupted, run the command again.
+
     Example: raftctl switchover --to db2
     """
     from raftctl.cluster.request_bodies import SwitchoverRequest
 
+    if zone is not None and (to is not None or region):
+        raise UsageError("--zone cannot be combined with --to or --region", hint="omit one of them")
+    if keep_async and not region:
+        raise UsageError("--keep-async works only with --region", hint="omit it")
+    if region:
+        _move(options, region, to, keep_async or [], dry_run=dry_run, yes=yes)
+        return
+    if zone is not None:
+        from raftctl.client.cluster import open_cluster
+        from raftctl.operations.region_move import best_in_zone
+
+        to = best_in_zone(open_cluster(options), zone, options.timeout)
     _change(options, "switchover", SwitchoverRequest(target=to), dry_run=dry_run, yes=yes)
+
+
+def _move(options: Options, zones: list[str], to: str | None, keep: list[str], *, dry_run: bool, yes: bool) -> None:
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.lookup import require_operator
+    from raftctl.operations.region_move import RegionMove
+    from raftctl.planner.region import inventory_notes
+    from raftctl.runner.steps import operation, plan_of
+
+    require_a_name(to)
+    cluster = open_cluster(options)
+    inventory, place = cluster.inventory, ", ".join(zones)
+    require_operator(inventory)
+    with operation(inventory, "switchover --region", dry_run=dry_run) as runner:
+        move = RegionMove(cluster, runner.progress, timeout=options.timeout)
+        target, *kept = (name and inventory.full_name(name, move.before.members) for name in (to or "", *keep))
+        steps = move.prepare(zones, target=target, keep_async=kept)
+        for note in move.swap.notes:
+            warn(note)
+        plan, question = plan_of(steps), f"Move {cluster.name} to {place}?"
+        if not approved(question, plan or ["nothing to do"], options.output, dry_run=dry_run, yes=yes or not plan):
+            return
+        try:
+            with shown() as progress:
+                runner.run(steps, progress)
+        except RaftctlError as error:
+            error.add_note("the move is not finished. The same command continues it")
+            raise
+    after = move.state()
+    notes = [*move.swap.changes, *inventory_notes(inventory.members().values(), after.members.values())]
+    text = f"{after.primary} is the primary of {after.cluster}, and all votes are in {place}"
+    value = {"primary": after.primary, "before": move.before.primary, "epoch": after.epoch, "notes": notes}
+    result([text, *notes], value, options.output)
 
 
 @with_options

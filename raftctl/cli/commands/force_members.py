@@ -18,8 +18,12 @@ if TYPE_CHECKING:
     from raftctl.planner.forced import ForcePlan, ForceRefusal
 
 Survivors = Annotated[
-    list[str],
-    typer.Argument(metavar="NAME...", autocompletion=members, help="All members that still work, including witnesses."),
+    list[str] | None,
+    typer.Argument(metavar="NAME...", autocompletion=members, help="All voters that still work, including witnesses."),
+]
+Zones = Annotated[
+    list[str] | None,
+    typer.Option("--zone", metavar="ZONE", help="Name all members that the inventory has there. Can be repeated."),
 ]
 Target = Annotated[
     str | None, typer.Option("--to", metavar="NAME", help="The new primary [default: the one with the most data].")
@@ -37,7 +41,8 @@ NotEnough = Annotated[bool, typer.Option("--yes", "-y", help="This command needs
 @with_options
 def force_members(
     options: Options,
-    survivors: Survivors,
+    survivors: Survivors = None,
+    zones: Zones = None,
     to: Target = None,
     fence: Fence = False,
     confirm: Confirm = None,
@@ -48,8 +53,10 @@ def force_members(
 
     If the lost hosts can be started again, start them instead: the cluster then recovers by itself, without loss.
 
-    Name every member that still works, and no other. The one with the most data becomes the primary. First the command
-    lists what may be lost, and asks for confirmation. It refuses if a member that you did not name still answers.
+    Name every voter that still works, and no other. The one with the most data becomes the primary. First the command
+    lists what may be lost, and asks for confirmation. It refuses if a voter that you did not name still answers.
+
+    To promote a distant region, name its members too. They become data members, and the lost ones lose their votes.
 
     Example: raftctl force-members db4 db5 --dry-run
     """
@@ -58,10 +65,14 @@ def force_members(
     from raftctl.cluster.state import Engine
     from raftctl.operations import force_members as forced
     from raftctl.planner.forced import ForceReason
+    from raftctl.planner.region import inventory_notes, members_in
 
     require_a_name(to)
+    if not survivors and not zones:
+        raise UsageError("no survivor is named", hint="name the members that still work, or their zone with --zone")
     cluster = managed_cluster(options)
     to = to and cluster.full_name(to)
+    survivors = [*(survivors or ()), *members_in(cluster.members().values(), zones or ())]
     names = tuple(sorted({cluster.host(cluster.full_name(name)).name for name in survivors}))
     in_group = cluster.engine is Engine.GROUP
     plan = _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=not dry_run)
@@ -86,7 +97,9 @@ def force_members(
         )
     text = f"{plan.target} is the primary of {cluster.name} now"
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
-    result([text], value, options.output)
+    swap = plan.swap
+    notes = [*swap.changes, *inventory_notes(cluster.members().values(), (*swap.promoted, *swap.demoted))]
+    result([text, *notes], value | ({"notes": notes} if notes else {}), options.output)
 
 
 def _ask_and_plan(
@@ -106,15 +119,22 @@ def _ask_and_plan(
         probes = forced.probe_survivors(cluster, names)
     rules = rules_for(cluster.engine)
     plan = judge_force(rules, cluster.members(), probes, survivors=names, target=target, may_fence=may_fence)
+    known = cluster.members()
+    for facts in filter(None, (probes[name].facts for name in names)):
+        known = known | facts.state.members
+    non_voters = {name for name, member in known.items() if not member.vote}
     for name, found in probes.items():
-        typer.echo(f"{name} ({'survivor' if name in names else 'excluded'}): {forced.comment(found)}", err=True)
+        part = "survivor" if name in names else "no vote" if name in non_voters else "excluded"
+        typer.echo(f"{name} ({part}): {forced.comment(found)}", err=True)
     if isinstance(plan, list):
-        raise _refused(plan, [name for name, found in probes.items() if found.is_up])
+        raise _refused(
+            plan, [name for name, found in probes.items() if found.is_up and name not in non_voters - {*names}]
+        )
     return plan
 
 
 def _show_losses(plan: ForcePlan) -> None:
-    for text in plan.losses:
+    for text in (*plan.losses, *plan.swap.notes):
         typer.echo(f"warning: {text}", err=True)
 
 
