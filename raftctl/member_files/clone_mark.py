@@ -19,11 +19,13 @@ class Mark(msgspec.Struct, frozen=True):
 
     `before`: the last CLONE start time that MySQL showed before this CLONE began, "" if MySQL showed none.
         The value is None as long as this CLONE has not begun.
-    `starts`: how often mysqld has started since this CLONE began. More than one start means that the CLONE failed."""
+    `starts`: how often mysqld has started since this CLONE began. More than one start means that the CLONE failed.
+    `replica_epoch`: if the donor is a replica, the epoch in which it was chosen."""
 
     donor: str
     before: str | None = None
     starts: int = 0
+    replica_epoch: int = 0
 
 
 _MARK: Final = StateFile(FILE, Mark, if_damaged=Mark(donor=""), must_be_readable=True)
