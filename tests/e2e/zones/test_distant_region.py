@@ -99,8 +99,8 @@ def test_there_and_back(stage, page):
         assert wait_until_in(stage, FAR).primary == promoted.primary
         assert not any(only_home & stage.executed(name) for name in (*HOME, *FAR))
         rows = {row.name: row for row in stage.status().members}
-        missed = [kept for kept in rows[old].kept if kept.is_missed]
-        assert missed[0].path in page.run_until("raftctl status")
+        saved = [kept.path for kept in rows[old].kept if kept.until is None]
+        assert saved[0] in page.run_until("raftctl status")
         assert "(members-differ)" in stage.raftctl("bootstrap", "--dry-run").stderr
 
         # As if an earlier move had been interrupted after its first step.

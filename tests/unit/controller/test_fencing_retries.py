@@ -7,9 +7,11 @@ import contextlib
 import signal
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
@@ -27,6 +29,7 @@ from raftctl.planner.lease import Lease
 from raftctl.planner.local.actions import EnableWrites
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.secret import Secret
+from tests.support.builders.member_facts import replica_mysqld
 from tests.support.builders.planner_builders import a_source, a_state
 
 
@@ -173,3 +176,16 @@ def test_clients_are_sent_to_a_new_primary_before_the_next_probe(tmp_path: Path)
 def test_successes_and_fewer_and_fewer_failures_are_recorded() -> None:
     assert belongs_in_history(0)
     assert [n for n in range(1, 3600) if belongs_in_history(n)] == [2**k for k in range(12)]
+
+
+def test_an_excluded_secondary_is_killed_before_its_old_group_can_elect_it(tmp_path: Path) -> None:
+    log, mysql = ClusterLog(), replica_mysqld(name="db2")
+
+    async def kills(group: object) -> int:
+        reconciler = reconciler_of(tmp_path, History("db1", log), log, Lease(time.monotonic()))
+        seen = replace(mysql.observation, group=group)
+        reconciler.memory.report = replace(reconciler.memory.report, mysql=replace(mysql, observation=seen))
+        await reconciler.fence_now("excluded by force")
+        return cast(Stubborn, reconciler._context.services).kills
+
+    assert [asyncio.run(kills(group)) for group in (None, SimpleNamespace(has_majority=True))] == [0, 1]

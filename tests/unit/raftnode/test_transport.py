@@ -515,6 +515,23 @@ async def test_only_a_member_is_believed_about_a_later_incarnation(start: Start,
     assert set(later) == {(3, "a")}
 
 
+@pytest.mark.parametrize("old_dials", [True, False])
+async def test_one_link_tells_all_old_members_of_a_later_incarnation(start: Start, old_dials: bool) -> None:
+    """Rule R10. Only db2 and db4 have a link, and only one of them can open it."""
+    home = addresses("db1", "db2", "db3", "db4", "nobody")
+    far, nobody = home.pop("db4"), home.pop("nobody")
+    later: list[tuple[int, str]] = []
+    old = []
+    for name in home:
+        peers = home | {"db4": far if old_dials and name == "db2" else nobody}
+        old.append(await start(name, peers, on_superseded=lambda *which: later.append(which)))
+    await until(lambda: all(len(node.transport.connected) == 2 for node in old))
+    new = await start("db4", {"db4": far, "db2": nobody if old_dials else home["db2"]}, incarnation=2, branch="a")
+    await until(lambda: later == [(2, "a")] * 3)
+    assert not any(node.transport.connected for node in old)
+    assert new.history == [], "an old log never reaches the new cluster"
+
+
 async def test_two_forced_memberships_with_the_same_number_refuse_each_other(start: Start) -> None:
     """Neither gives way."""
     peers = addresses("db1", "db2")
