@@ -24,7 +24,7 @@ HOME, FAR = ["db1", "db2", "db3"], ["r1", "r2"]
 @pytest.fixture(params=["semi-sync", "group"])
 def stage(request, distribution):
     settings = (f"engine={request.param}", *CALM)
-    with start_stage(non_voters=2, zones=("a", "b", "c", "far", "far"), settings=settings) as made:
+    with start_stage(witnesses=1, non_voters=2, zones=("a", "b", "c", "c", "far", "far"), settings=settings) as made:
         yield made
 
 
@@ -41,12 +41,14 @@ def page(stage, tmp_path):
 
 
 def wait_until_in(stage, region):
-    """Wait until exactly these members vote and have the role data, and all replicate."""
+    """Wait until exactly these members have the role data, only their region votes, and all replicate."""
 
     def is_there(status):
-        layout = {row.name: (row.role, row.vote, row.in_sync_set) for row in status.members}
+        layout = {row.name: (row.role, row.vote, bool(row.in_sync_set)) for row in status.members}
         wanted = {name: ("data", "voter", True) if name in region else ("async", "learner", False) for name in layout}
-        return layout == wanted and all(row.mysql.state in ("primary", "replica") for row in status.members)
+        wanted["w1"] = ("witness", "voter" if region is HOME else "learner", False)
+        states = {row.mysql.state for row in status.members if row.mysql}
+        return layout == wanted and states == {"primary", "replica"}
 
     return stage.wait(is_there, f"the cluster is in {region}", timeout=180)
 
@@ -66,11 +68,11 @@ def test_there_and_back(stage, page):
 
     # The home region is cut off, takes a write that only it has, and is lost.
     old = stage.healthy_primary()
-    sandbox.partition([HOME, FAR], one_way=False)
+    sandbox.partition([FAR], one_way=False)
     assert stage.takes_a_write(old)
     only_home = stage.executed(old) - stage.executed("r1")
     assert only_home
-    sandbox.power_off(HOME)
+    sandbox.power_off([*HOME, "w1"])
     wait_until(
         lambda: stage.raftctl("force-members", *FAR, "--dry-run").returncode == 0,
         what="the region has noticed the loss",
@@ -84,7 +86,7 @@ def test_there_and_back(stage, page):
 
     with stage.writing() as writer:
         # It starts again with its own majority. Then one link heals: from its primary to a follower of the region.
-        for name in HOME:
+        for name in (*HOME, "w1"):
             sandbox.start(name, Target.HOST)
         old = wait_until(
             lambda: next(filter(stage.takes_a_write, HOME), None), what="the old majority accepts writes", timeout=120
@@ -99,7 +101,7 @@ def test_there_and_back(stage, page):
         assert wait_until_in(stage, FAR).primary == promoted.primary
         assert not any(only_home & stage.executed(name) for name in (*HOME, *FAR))
         rows = {row.name: row for row in stage.status().members}
-        saved = [kept.path for kept in rows[old].kept if kept.until is None]
+        saved = [kept.path for kept in rows[old].mysql.kept if kept.until is None]
         assert saved[0] in page.run_until("raftctl status")
         assert "(members-differ)" in stage.raftctl("bootstrap", "--dry-run").stderr
 
@@ -109,6 +111,13 @@ def test_there_and_back(stage, page):
         assert wait_until_in(stage, HOME).primary in HOME
         assert writer.wait_for(20, 60)
         assert "(no-target)" in stage.raftctl("switchover", "--zone", "far", "--yes").stderr
+        zone, name = ("c", "db3") if stage.status().primary == "db2" else ("b", "db2")
+        wait_until(
+            lambda: stage.raftctl("switchover", "--zone", zone, "--yes").returncode == 0,
+            what="a switchover",
+            timeout=90,
+        )
+        assert wait_until_in(stage, HOME).primary == name
 
         page.run_until("--region far")
         after = wait_until_in(stage, FAR)
