@@ -18,13 +18,16 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(1200)]
 
-HOME, FAR = ["db1", "db2", "db3"], ["r1", "r2"]
+FAR = ["r1", "r2"]
+SHAPES = {
+    "semi-sync": {"nodes": 2, "witnesses": 1, "settings": ("durability=zone", "failover.prefer_zone=a", *CALM)},
+    "group": {"settings": ("engine=group", *CALM)},
+}
 
 
-@pytest.fixture(params=["semi-sync", "group"])
+@pytest.fixture(params=SHAPES)
 def stage(request, distribution):
-    settings = (f"engine={request.param}", *CALM)
-    with start_stage(witnesses=1, non_voters=2, zones=("a", "b", "c", "c", "far", "far"), settings=settings) as made:
+    with start_stage(non_voters=2, zones=("a", "b", "c", "far", "far"), **SHAPES[request.param]) as made:
         yield made
 
 
@@ -46,7 +49,8 @@ def wait_until_in(stage, region):
     def is_there(status):
         layout = {row.name: (row.role, row.vote, bool(row.in_sync_set)) for row in status.members}
         wanted = {name: ("data", "voter", True) if name in region else ("async", "learner", False) for name in layout}
-        wanted["w1"] = ("witness", "voter" if region is HOME else "learner", False)
+        if "w1" in wanted:
+            wanted["w1"] = ("witness", "learner" if region is FAR else "voter", False)
         states = {row.mysql.state for row in status.members if row.mysql}
         return layout == wanted and states == {"primary", "replica"}
 
@@ -62,6 +66,8 @@ def heal_link(sandbox, one, other):
 
 def test_there_and_back(stage, page):
     sandbox = stage.sandbox
+    hosts = [name for name in sandbox.layout.names if name not in FAR]
+    home = [name for name in hosts if name != "w1"]
     with stage.writing() as writer:
         pass
     stage.verify(writer)
@@ -72,7 +78,7 @@ def test_there_and_back(stage, page):
     assert stage.takes_a_write(old)
     only_home = stage.executed(old) - stage.executed("r1")
     assert only_home
-    sandbox.power_off([*HOME, "w1"])
+    sandbox.power_off(hosts)
     wait_until(
         lambda: stage.raftctl("force-members", *FAR, "--dry-run").returncode == 0,
         what="the region has noticed the loss",
@@ -86,20 +92,20 @@ def test_there_and_back(stage, page):
 
     with stage.writing() as writer:
         # It starts again with its own majority. Then one link heals: from its primary to a follower of the region.
-        for name in (*HOME, "w1"):
+        for name in hosts:
             sandbox.start(name, Target.HOST)
         old = wait_until(
-            lambda: next(filter(stage.takes_a_write, HOME), None), what="the old majority accepts writes", timeout=120
+            lambda: next(filter(stage.takes_a_write, home), None), what="the old majority accepts writes", timeout=120
         )
         follower = next(name for name in FAR if name != stage.status().leader)
         heal_link(sandbox, old, follower)
-        marks = [f"{stage.cluster.inventory.host(name).directory}/state/incarnation.json" for name in HOME]
+        marks = [f"{stage.cluster.inventory.host(name).directory}/state/incarnation.json" for name in hosts]
         wait_until(lambda: all(map(os.path.exists, marks)), what="all old controllers have heard", timeout=60)
-        assert not any(map(stage.takes_a_write, HOME))
+        assert not any(map(stage.takes_a_write, home))
 
         sandbox.heal()
         assert wait_until_in(stage, FAR).primary == promoted.primary
-        assert not any(only_home & stage.executed(name) for name in (*HOME, *FAR))
+        assert not any(only_home & stage.executed(name) for name in (*home, *FAR))
         rows = {row.name: row for row in stage.status().members}
         saved = [kept.path for kept in rows[old].mysql.kept if kept.until is None]
         assert saved[0] in page.run_until("raftctl status")
@@ -108,16 +114,16 @@ def test_there_and_back(stage, page):
         # As if an earlier move had been interrupted after its first step.
         assert stage.raftctl("member", "set", "db1", "role=data", "--yes").returncode == 0
         page.run_until("--region a")
-        assert wait_until_in(stage, HOME).primary in HOME
+        assert wait_until_in(stage, home).primary in home
         assert writer.wait_for(20, 60)
         assert "(no-target)" in stage.raftctl("switchover", "--zone", "far", "--yes").stderr
-        zone, name = ("c", "db3") if stage.status().primary == "db2" else ("b", "db2")
+        zone, name = ("a", "db1") if stage.status().primary == "db2" else ("b", "db2")
         wait_until(
             lambda: stage.raftctl("switchover", "--zone", zone, "--yes").returncode == 0,
             what="a switchover",
             timeout=90,
         )
-        assert wait_until_in(stage, HOME).primary == name
+        assert wait_until_in(stage, home).primary == name
 
         page.run_until("--region far")
         after = wait_until_in(stage, FAR)
