@@ -6,7 +6,6 @@ statements that came later."""
 from __future__ import annotations
 
 import contextlib
-import struct
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -20,14 +19,13 @@ from raftctl.cluster.codec import from_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.mysql import scheduled_events as sql
-from raftctl.mysql.binlog.events import EventType
+from raftctl.mysql.binlog.events import EventType, parse_query
 from raftctl.mysql.binlog.reader import has
 from raftctl.mysql.binlog.segments import HEADER, has_checksums, transactions
 from raftctl.mysql.connection.client import Connection
 from raftctl.planner.local.scheduled_events import statuses
 
 FILE: Final = "scheduled-events.json"  # in the controller's directory, and in a base backup
-_QUERY: Final = struct.Struct("<8xB2xH")  # the lengths of the schema and of the status variables
 _START_BYTES: Final = 16384  # an event's status stands before its body
 
 
@@ -89,10 +87,7 @@ def _change(transaction: bytes) -> EventChange | None:
     event = transaction[HEADER.unpack_from(transaction)[3] :]
     if event[4] != EventType.QUERY:
         return None
-    length, variables = _QUERY.unpack_from(event, HEADER.size)
-    rest = event[HEADER.size + _QUERY.size + variables :]
-    if rest.startswith(b"BEGIN", length + 1):
+    schema, text, _ = parse_query(event[HEADER.size :])
+    if text.startswith(b"BEGIN"):
         return None
-    return sql.parse_change(
-        (b"use `%b`; %b" % (rest[:length].replace(b"`", b"``"), rest[length + 1 :])).decode(errors="replace")
-    )
+    return sql.parse_change((b"use `%b`; %b" % (schema.replace(b"`", b"``"), text)).decode(errors="replace"))
