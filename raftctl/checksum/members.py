@@ -16,7 +16,8 @@ from raftctl.client.waiting import on_all
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError, NoQuorumError, RaftctlError, of_member
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE
-from raftctl.mysql.checksum import position, prepare, server_uuid
+from raftctl.mysql.checksum import prepare
+from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.waiting import Deadline, poll, retry
@@ -179,7 +180,7 @@ class Members:
         return executed - executed.restrict(self._uuids[name]) - self._roles.errant.get(name, GTIDSet())
 
     def _positions(self) -> dict[str, GTIDSet]:
-        return self.each(lambda name: position(self.sessions[name]))
+        return self.each(lambda name: variables.gtid_executed(self.sessions[name]))
 
     def _require_same_roles(self) -> None:
         if (now := self.ask()) != self._roles:
@@ -218,7 +219,7 @@ class Members:
         with contextlib.ExitStack() as unless_ready:
             conn = unless_ready.enter_context(self._log_in(name))
             prepare(conn)
-            self._uuids[name] = server_uuid(conn)
+            self._uuids[name] = variables.read(conn, "server_uuid")
             self.sessions[name] = conn
             unless_ready.pop_all()
 

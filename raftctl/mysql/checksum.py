@@ -16,7 +16,6 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, AccessDenied
@@ -55,14 +54,6 @@ def prepare(conn: Connection) -> None:
     if not is_granted or re.search(r"(?m)^REVOKE SELECT\b[A-Z, ]* ON (?!`(mysql|sys)`\.)", grants):
         raise AccessDenied(f"the account {conn.endpoint.user} lacks SELECT on *.*")
     conn.execute(_SESSION)
-
-
-def server_uuid(conn: Connection) -> str:
-    return str(conn.scalar("SELECT @@GLOBAL.server_uuid"))
-
-
-def position(conn: Connection) -> GTIDSet:
-    return GTIDSet.parse(conn.scalar("SELECT @@GLOBAL.gtid_executed"))
 
 
 @dataclasses.dataclass(frozen=True)

@@ -18,8 +18,9 @@ from raftctl.checksum.run import compare
 from raftctl.cli.commands.checksum import STATEMENT_SECONDS
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError
-from raftctl.mysql.checksum import Order, Reader, TooMuch, position, prepare
+from raftctl.mysql.checksum import Order, Reader, TooMuch, prepare
 from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.table_definitions import TableName, definition
 from tests.support.mysql_members import MySQLMember, start_members
 from tests.support.mysqld import MySQLFactory
@@ -60,7 +61,7 @@ class Servers:
     def everywhere(self, *statements: str) -> None:
         self.on("db1", *statements)
         with self.all["db1"].root() as conn:
-            written = str(position(conn))
+            written = str(gtid_executed(conn))
         for member in self.all.values():
             with member.root() as conn:
                 assert conn.scalar("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, 50)", (written,)) == 0
