@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftctl import untrusted_files
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql import erasing
+from raftctl.mysql.binlog.reader import read_index
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
@@ -16,7 +15,6 @@ from raftctl.mysql.observe.files import ServerFiles
 
 SWITCH: Final = "binlog_expire_logs_auto_purge"
 PURGE_SECONDS: Final = 60.0
-_INDEX_BYTES_MAX: Final = 64 << 20
 _SWITCH: Final = f"""
 SELECT @@GLOBAL.{SWITCH} AS is_on,
        (SELECT SET_USER FROM performance_schema.variables_info WHERE VARIABLE_NAME = '{SWITCH}') AS set_by,
@@ -89,5 +87,4 @@ def purge_oldest(conn: Connection, files: ServerFiles, *, archived: GTIDSet, now
 
 def _two_oldest(files: ServerFiles) -> list[Path]:
     """SHOW BINARY LOGS would open every file, and takes a lock that commits need."""
-    index = untrusted_files.read(Path(files.binlog_index), owner=files.owner, limit=_INDEX_BYTES_MAX)
-    return [Path(files.datadir, os.fsdecode(line)) for line in index.splitlines()[:2]]
+    return [Path(files.datadir, name) for name in read_index(Path(files.binlog_index), owner=files.owner)[:2]]
