@@ -15,6 +15,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.table_definitions import quoted
 from raftctl.secret import Secret
 
 RESTORE_USER: Final = "raftctl_restore"  # exists only on a copy, and only while raftctl works on it
@@ -124,7 +125,7 @@ def needs_keys(conn: Connection) -> bool:
 
 def check_table(conn: Connection, table: Table) -> None:
     """Read all pages of all its indexes."""
-    name = ".".join(f"`{part.replace('`', '``')}`" for part in table[:2])
+    name = ".".join(map(quoted, table[:2]))
     rows = conn.query(f"CHECK TABLE {name} QUICK", timeout=LONG_SECONDS)
     texts = [row["Msg_text"] for row in rows]
     if texts[-1] != "OK" and not any("discarded" in text for text in texts):
