@@ -5,7 +5,10 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
-from typing import NoReturn
+import re
+from typing import Final, NoReturn
+
+_LOGIN: Final = re.compile(r"(://[^/:@]*:)(.*)@")  # up to the last @: a password may have an unescaped / or @
 
 
 class Secret:
@@ -42,6 +45,16 @@ class Secret:
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a Secret cannot be pickled")
+
+
+def url_password(url: str) -> str:
+    """Return what `masked_url` hides, "" if nothing."""
+    return login[2] if (login := _LOGIN.search(url)) else ""
+
+
+def masked_url(url: str) -> str:
+    """Return the URL without the password that it may have."""
+    return _LOGIN.sub(r"\1***@", url)
 
 
 def derive_password(key: Secret, user: str, uid: str = "") -> Secret:

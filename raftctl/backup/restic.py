@@ -17,6 +17,7 @@ import msgspec
 from raftctl.backup.programs import STALL_SECONDS, Child, Stream, Tick, in_memory
 from raftctl.errors import HostError, RefusedError
 from raftctl.member_files.backup import BackupSettings
+from raftctl.secret import masked_url, url_password
 
 # Exit codes tell these apart only from restic 0.17 on.
 _REASONS: Final = {
@@ -30,17 +31,11 @@ _REASONS: Final = {
 _OTHERWISE: Final = "repository", "check that the repository can be reached and has room; `restic check` finds damage"
 _STALLED: Final = "stalled", "check that the repository can be reached and has room"
 INHERITED: Final = re.compile(r"PATH|HOME|USER|SSH_AUTH_SOCK|SSL_CERT_.*|RAFTCTL_SANDBOX_.*|(?i:.*_proxy)")
-_LOGIN: Final = re.compile(r"(://[^/:@]*:)([^/]*)@")
 _SECRET_NAME: Final = re.compile(r"KEY|SECRET|PASS|TOKEN|SAS|CREDENTIAL", re.IGNORECASE)
 
 
 class RepositoryError(RefusedError):
     """restic has failed. `reason` is one of `wrong-password`, `locked`, `no-repository`, `stalled` and `repository`."""
-
-
-def shown(repository: str) -> str:
-    """Return the name of a repository without the password that a URL may have."""
-    return _LOGIN.sub(r"\1***@", repository)
 
 
 class Restic:
@@ -81,7 +76,7 @@ class Restic:
         known = (found for words, found in _REASONS.items() if re.search(words, errors))
         reason, hint = next(known, _STALLED if stalled else _OTHERWISE)
         causes = [*filter(None, [stalled]), *_complaints(self._masked(errors))] or [f"restic's exit status is {status}"]
-        where = shown(self._settings.repository.reveal())
+        where = masked_url(self._settings.repository.reveal())
         return RepositoryError(f"cannot {what} the repository {where}", reason=reason, causes=causes, hint=hint)
 
     def run(
@@ -109,7 +104,8 @@ class Restic:
     def _masked(self, text: str) -> str:
         settings = self._settings
         secrets = [value.reveal() for name, value in settings.environment.items() if _SECRET_NAME.search(name)]
-        for secret in (*secrets, *(found[1] for found in _LOGIN.findall(settings.repository.reveal()))):
+        without_path = "/".join(settings.repository.reveal().split("/")[:3])  # the path may have an @, too
+        for secret in (*secrets, url_password(without_path)):
             text = text.replace(secret, "***") if secret else text
         return text
 

@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.backup.restic import shown
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.checks import backup_checks as checks
 from raftctl.bootstrap.checks.backup_facts import BackupFacts, HostRestic, gather, identity_on, installed_settings
@@ -22,6 +21,7 @@ from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.runner.steps import Step
+from raftctl.secret import masked_url
 from raftctl.waiting import wait_until
 
 ANSWER_SECONDS: Final = 30.0
@@ -112,7 +112,7 @@ class BackupSurvey:
         """Create the repository if restic says on every host that there is none. The step may add to `warnings`."""
         have_answered = [name for name, found in self._facts.items() if found.has_answer] == list(self._wanted)
         if self._wanted and have_answered and not self._opening and not failures(self._of_repository()):
-            where = shown(next(iter(self._wanted.values())).repository.reveal())
+            where = masked_url(next(iter(self._wanted.values())).repository.reveal())
             plan = f"repository created: {where}. Keep a copy of its password: nobody can restore without it"
             yield Step(partial(self._create, warnings), f"creating the repository {where}", plan=[plan])
 

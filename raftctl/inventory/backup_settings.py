@@ -10,7 +10,7 @@ from typing import Final
 from raftctl.cluster.backups import Schedule
 from raftctl.inventory.fields import Fields, format_duration, is_unset, parse_duration
 from raftctl.inventory.model import Backup
-from raftctl.secret import Secret
+from raftctl.secret import Secret, masked_url, url_password
 
 HINT: Final = "see docs/operate/backups.md"
 _DAY: Final = 86400.0
@@ -18,7 +18,6 @@ _WEEKDAYS: Final = ("thursday", "friday", "saturday", "sunday", "monday", "tuesd
 _WORDS: Final = {"hourly": "1h", "daily": "02:00", "weekly": "sun 02:00"}
 _TIME: Final = re.compile(r"(?:daily |([a-z]{3,}),? )?([01]?[0-9]|2[0-3]):([0-5][0-9])(?: utc)?")
 _REPOSITORY: Final = re.compile(r"(/|(sftp|s3|rest|b2|azure|gs|swift|rclone):)[^\x00-\x1f\x7f]+")
-_LOGIN: Final = re.compile(r"(://[^/:@]*:)(.*)@")
 
 
 def backup_settings(top: Fields) -> Backup | None:
@@ -54,7 +53,7 @@ def _repository(section: Fields) -> Secret:
     if not _REPOSITORY.fullmatch(name := str(written).removeprefix("local:")):
         what = "must be an absolute path, sftp:USER@HOST:/PATH, s3:https://HOST/BUCKET, or another repository of restic"
         section.fault("repository", what, hint=HINT)
-    if (login := _LOGIN.search(name)) and name.startswith("rest:") and "/" in login[2]:
+    if name.startswith("rest:") and "/" in url_password(name):
         section.fault("repository", "has a / in its password", hint="write it as %2F")
     return Secret(name)
 
@@ -99,7 +98,7 @@ def _in_days(seconds: float) -> str:
 def written_backup(backup: Backup) -> dict[str, str]:
     """Return the section as one would write it, without secrets."""
     values = {
-        "repository": _LOGIN.sub(r"\1***@", backup.repository.reveal()),
+        "repository": masked_url(backup.repository.reveal()),
         "password_file": backup.password_file,
         "env_file": backup.env_file,
         "schedule": format_schedule(backup.schedule),

@@ -7,7 +7,6 @@ from typing import Final
 
 from raftctl.backup.catalog import Catalog, ForeignRepository
 from raftctl.backup.programs import reserve_of
-from raftctl.backup.restic import shown
 from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.backup_facts import BackupFacts
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
@@ -16,6 +15,7 @@ from raftctl.cluster.backups import Lineage, Order
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.requirements.data import encrypts
+from raftctl.secret import masked_url
 
 BACKUP_CHECKS: Final = (
     *("backup", "restic", "tar", "work_dir", "repository", "restore"),
@@ -65,7 +65,7 @@ def check_repository(cluster: str, facts: Mapping[str, BackupFacts], *, is_in_us
     if not seeing:
         return
     first = next(iter(seeing.values()))
-    where, directory = shown(first.settings.repository.reveal()), first.directory
+    where, directory = masked_url(first.settings.repository.reveal()), first.directory
     disks = {name: one.directory.own_disk for name, one in seeing.items() if one.directory and one.directory.own_disk}
     if len(set(disks.values())) > 1:  # one host may export its disk to the others
         what = f"the hosts do not see the same repository: {where} is on a local disk on {', '.join(disks)}"
