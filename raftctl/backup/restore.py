@@ -4,9 +4,10 @@ The copy proves itself: afterwards its `gtid_executed` is exactly the planned se
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -193,13 +194,9 @@ def build(
     require_fit(route, aside.mysqld, aside.directory, options)
     _unpack(repository, route, aside, progress)
     progress("starting a server on the copy", None)
-    with aside.running([*route.base.options, *_replay_options(route), *options]) as conn:
-        _require_state(conn, route.base.gtids, "the base backup")
-        _replay(repository, route.pieces, aside, conn, progress)
-        _require_state(conn, route.gtids, "the restored copy")
+    with _replayed(repository, route, aside, progress, options=options) as conn:
         then(conn)
         progress("writing the copy to disk", None)
-    mark(aside, route)
 
 
 def advance(
@@ -214,14 +211,32 @@ def advance(
     if proof.get("history") != route.history or not route.base.gtids <= built <= route.gtids:
         return False
     mark(aside, None)
-    pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - built)]
-    with aside.running([*route.base.options, *_replay_options(route)]) as conn:
-        _require_state(conn, built, "the earlier copy")
+    with _replayed(repository, route, aside, progress, built=built) as conn:
+        then(conn)
+    return True
+
+
+@contextlib.contextmanager
+def _replayed(
+    repository: Repository,
+    route: Route,
+    aside: Aside,
+    progress: Progress,
+    *,
+    options: Sequence[str] = (),
+    built: GTIDSet | None = None,
+) -> Iterator[Connection]:
+    """Replay what the copy lacks of `route`, and yield a session on it. Mark it as proven after its shutdown.
+
+    `built`: what the copy has, unless it is the base backup."""
+    start, what = (route.base.gtids, "the base backup") if built is None else (built, "the earlier copy")
+    pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - start)]
+    with aside.running([*route.base.options, *_replay_options(route), *options]) as conn:
+        _require_state(conn, start, what)
         _replay(repository, pieces, aside, conn, progress)
         _require_state(conn, route.gtids, "the restored copy")
-        then(conn)
+        yield conn
     mark(aside, route)
-    return True
 
 
 def _unpack(repository: Repository, route: Route, aside: Aside, progress: Progress) -> None:
