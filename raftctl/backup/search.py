@@ -16,7 +16,7 @@ from raftctl.backup.site import Site
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has
-from raftctl.mysql.binlog.segments import transactions
+from raftctl.mysql.binlog.segments import GTIDCollector, transactions
 from raftctl.mysql.binlog.statement_effects import EVERY_TABLE
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.transaction_effects import effect_of_transaction
@@ -83,13 +83,15 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
     """The oldest match comes first. The other fields say what the search has not seen.
 
     `has_more`: the limit has left out earlier matches. `complete_to`: the end of the archive, None if it is empty.
-    `gaps`: what the archive lacks. `others`: the histories that have further transactions of that time."""
+    `gaps`: what the archive lacks. `others`: the histories that have further transactions of that time.
+    `partly_read`: transactions with a statement so long that its end, which may name a table, was not read."""
 
     matches: list[Match] = []
     has_more: bool = False
     complete_to: float | None = None
     gaps: GTIDSet = GTIDSet()
     others: tuple[str, ...] = ()
+    partly_read: GTIDSet = GTIDSet()
 
 
 class Find(Job[Found], frozen=True, kw_only=True):
@@ -115,9 +117,11 @@ class Find(Job[Found], frozen=True, kw_only=True):
         folds = not any(option.endswith(_KEEPS_CASE) for base in catalog.bases()[-1:] for option in base.options)
         total, done = sum(piece.segment.bytes for piece in pieces), 0
         matches: list[Match] = []
+        partly_read = GTIDCollector()
         progress("searching the archive", 0.0)
         for piece, file in zip(pieces, site.repository.fetch([piece.segment for piece in pieces]), strict=True):
-            matches[:0] = collections.deque(self._matches(file, piece, folds), maxlen=self.limit + 1 - len(matches))
+            found = self._matches(file, piece, folds, partly_read)
+            matches[:0] = collections.deque(found, maxlen=self.limit + 1 - len(matches))
             done += piece.segment.bytes
             progress("searching the archive", done / total)
             if len(matches) > self.limit:
@@ -128,6 +132,7 @@ class Find(Job[Found], frozen=True, kw_only=True):
             complete_to=catalog.complete_to(history),
             gaps=gaps,
             others=self._other_histories(catalog, history),
+            partly_read=partly_read.gtids,
         )
 
     def pieces_to_read(self, catalog: Catalog, history: str) -> tuple[list[Piece], GTIDSet]:
@@ -157,8 +162,8 @@ class Find(Job[Found], frozen=True, kw_only=True):
         segments = (one for name in catalog.histories for one in catalog.segments(name) if one.name not in searched)
         return tuple(dict.fromkeys(one.history for one in segments if one.gtids and self._may_match(one)))
 
-    def _matches(self, file: IO[bytes], piece: Piece, folds: bool) -> Iterator[Match]:
-        """`folds`: the server turns the names of tables to lower case."""
+    def _matches(self, file: IO[bytes], piece: Piece, folds: bool, partly_read: GTIDCollector) -> Iterator[Match]:
+        """`folds`: the server turns the names of tables to lower case. Adds to `partly_read`."""
 
         def stored(table: Name) -> Name:
             return Name(table.schema.lower(), table.name.lower()) if folds else table
@@ -168,6 +173,8 @@ class Find(Job[Found], frozen=True, kw_only=True):
             if one.time < self.since or is_late or not has(piece.gtids, one.gtid):
                 continue
             effect = effect_of_transaction(file, one)
+            if effect.is_partial and not (self.only_ddl and effect.mentioned):  # with `mentioned`, it is no DDL
+                partly_read.add(one.gtid)
             if self.only_ddl and not effect.is_ddl:
                 continue
             tables = tuple(map(stored, effect.tables))

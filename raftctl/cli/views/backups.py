@@ -20,6 +20,7 @@ from raftctl.client.wording import count
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost
 from raftctl.mysql.binlog.statement_effects import format_table
 from raftctl.mysql.binlog.statements import Name
+from raftctl.mysql.binlog.transaction_effects import HEAD_BYTES
 from raftctl.operations.backup_places import Place, Places
 
 _BASES: Final = (
@@ -137,6 +138,8 @@ def not_searched(found: Found, *, is_complete: bool) -> Iterator[str]:
         yield f"earlier transactions match too. To see more than {len(found.matches)}, use --last, --until or --ddl"
     if found.gaps:
         yield f"the archive lacks {count(found.gaps.count(), 'transaction')}, so these were not searched: {found.gaps}"
+    if found.partly_read:
+        yield f"a table may be missed in {found.partly_read}: only a statement's first {HEAD_BYTES >> 20} MB are read"
     if found.others:
         yield f"other histories have further transactions. To search them: --history {', or '.join(found.others)}"
 

@@ -22,13 +22,14 @@ _PART: Final = r"(`(?:[^`]|``)+`|[^.`]+)"
 class Effect(NamedTuple):
     """`mentioned`: all that could be a table in a statement that changes rows: only a parser could tell which is.
 
-    `removes`: it drops or empties tables."""
+    `removes`: it drops or empties tables. `is_partial`: a statement was too long to read, and may name more."""
 
     summary: str
     tables: tuple[Name, ...] = ()
     mentioned: frozenset[Name] = frozenset()
     is_ddl: bool = False
     removes: bool = False
+    is_partial: bool = False
 
 
 def parse_table(text: str) -> Name | None:

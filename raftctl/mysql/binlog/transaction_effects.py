@@ -21,7 +21,7 @@ _ROWS: Final = {23: "INSERT", 24: "UPDATE", 25: "DELETE", 30: "INSERT", 31: "UPD
 _TABLE_ID: Final = slice(6)
 _CONTROL: Final = re.compile(rb"BEGIN|COMMIT|ROLLBACK|SAVEPOINT|XA (START|END)")  # as the server writes them
 _PART_BYTES: Final = 1 << 20
-_HEAD_BYTES: Final = 4 << 20  # how much of an event is looked at
+HEAD_BYTES: Final = 4 << 20  # how much of an event is looked at
 _COMPRESSION_FIELD, _ZSTD, _UNCOMPRESSED = 2, 0, 255
 
 
@@ -32,15 +32,16 @@ def effect_of_transaction(segment: IO[bytes], transaction: Logged) -> Effect:
     said: dict[str, None] = {}
     tables: dict[Name, None] = {}
     mentioned: set[Name] = set()
-    is_ddl = removes = False
+    is_ddl = removes = is_partial = False
     for one in _effects(_events(map(segment.read, sizes), 4 * has_checksums(transaction.description))):
         if len(said) < SUMMARY_LENGTH:
             said[one.summary] = None
         tables.update(dict.fromkeys(one.tables))
         mentioned |= one.mentioned
         is_ddl, removes = is_ddl or one.is_ddl, removes or one.removes
+        is_partial |= one.is_partial
     summary = one_line("; ".join(said)) or "empty transaction"
-    return Effect(summary, tuple(tables), frozenset(mentioned), is_ddl, removes)
+    return Effect(summary, tuple(tables), frozenset(mentioned), is_ddl, removes, is_partial)
 
 
 def _effects(events: Iterator[tuple[int, bytes]]) -> Iterator[Effect]:
@@ -58,7 +59,8 @@ def _effects(events: Iterator[tuple[int, bytes]]) -> Iterator[Effect]:
         elif kind in _QUERIES and not body.endswith(b"\0BEGIN"):
             default, text, collation = parse_query(body, extra=_QUERIES[kind])
             if not _CONTROL.match(text):
-                yield effect_of(_decoded(text, collation), default.decode(errors="replace"))
+                effect = effect_of(_decoded(text, collation), default.decode(errors="replace"))
+                yield effect._replace(is_partial=len(body) == HEAD_BYTES)
 
 
 def _decoded(text: bytes, collation: int) -> str:
@@ -102,7 +104,7 @@ def _events(parts: Iterator[bytes], checksum_bytes: int) -> Iterator[tuple[int, 
         _, kind, _, size, _, _ = HEADER.unpack(stream.take(HEADER.size))
         if (size := size - HEADER.size - checksum_bytes) < 0:
             raise MalformedEvent("an event is shorter than its header")
-        head = stream.take(min(size, _HEAD_BYTES))
+        head = stream.take(min(size, HEAD_BYTES))
         rest = stream.parts(size - len(head))
         if kind == EventType.TRANSACTION_PAYLOAD:
             yield from _events(_payload(head, rest), 0)

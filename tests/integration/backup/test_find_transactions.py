@@ -7,9 +7,11 @@ import tracemalloc
 import pytest
 
 from raftctl.backup.search import Find
+from raftctl.cli.views.backups import not_searched
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog import zstd
 from raftctl.mysql.binlog.statement_effects import parse_table
+from raftctl.mysql.binlog.transaction_effects import HEAD_BYTES
 from tests.support.backups import BackedUp, silent
 from tests.support.mysql_members import start_members
 
@@ -87,6 +89,17 @@ def test_every_way_to_change_a_table_is_found(mysqld_factory, tmp_path, monkeypa
         assert summaries[account] == "CREATE USER 'u'@'%' ..."
         newest = find("t.t", limit=6)
         assert (newest.matches, newest.has_more) == (matches[-6:], True)
+
+        assert not find("t.t").partly_read, "large rows hide no table"
+        one.sql("CREATE DATABASE u", "CREATE TABLE u.a (id INT PRIMARY KEY)")
+        padding = f"/* {'x' * HEAD_BYTES} */"
+        inserted = one.sql("SET binlog_format = STATEMENT", f"INSERT INTO u.a {padding} VALUES (1)")
+        renamed = one.sql(f"RENAME TABLE u.a {padding} TO u.b")
+        one.archive()
+        assert find("u.b").partly_read == inserted | renamed
+        hidden = find("u.b", only_ddl=True)
+        assert (hidden.matches, hidden.partly_read) == ([], renamed)
+        assert any(str(renamed) in text for text in not_searched(hidden, is_complete=True))
 
         monkeypatch.setattr(zstd, "LIBRARY", "libmissing.so")
         with pytest.raises(RefusedError) as refused:
