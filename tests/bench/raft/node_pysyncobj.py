@@ -11,7 +11,7 @@ from typing import Any
 
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated  # type: ignore[import-not-found]
 
-from tests.bench.front_end import Answer, serve
+from tests.bench.raft.front_end import Answer, serve
 
 
 class Counter(SyncObj):  # type: ignore[misc]

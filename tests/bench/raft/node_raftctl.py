@@ -11,7 +11,7 @@ from typing import Any
 from raftctl.consensus.types import Config, Entry, NotLeader, Role
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address, TLSContexts
-from tests.bench.front_end import Answer, serve
+from tests.bench.raft.front_end import Answer, serve
 
 
 class Node:

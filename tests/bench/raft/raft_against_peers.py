@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.bench import machine
-from tests.bench.clients import Client
-from tests.bench.systems import Etcd, Group, Member, PySyncObj, Raftctl, System, Timing
+from tests.bench.raft.clients import Client
+from tests.bench.raft.systems import Etcd, Group, Member, PySyncObj, Raftctl, System, Timing
 
 CALM = Timing(heartbeat_ms=100, election_ms=5000)  # no election because of a disk that is busy elsewhere
 IDLE = Timing(heartbeat_ms=50, election_ms=500)

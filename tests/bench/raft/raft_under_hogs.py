@@ -16,7 +16,7 @@ from pathlib import Path
 
 from raftctl.member_files.config import RaftConfig
 from tests.bench import machine
-from tests.bench.systems import Raftctl, Timing
+from tests.bench.raft.systems import Raftctl, Timing
 
 DEFAULTS = RaftConfig(listen="")
 TIMING = Timing(

@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 from raftctl.hosts.local import cache_directory
 from raftctl.sandbox.apt import AptSource, PrivateApt
 from raftctl.sandbox.network import free_ports
-from tests.bench.clients import Client, EtcdClient, LineClient
+from tests.bench.raft.clients import Client, EtcdClient, LineClient
 from tests.support.builders.peer_certificates import write_certificates
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 NAMES = ("n1", "n2", "n3")
 PYSYNCOBJ = "pysyncobj==0.3.17"
 START_SECONDS = 60.0

@@ -102,7 +102,7 @@ class Client(asyncio.Protocol):
 
 
 class LineClient(Client):
-    """Of `tests.bench.front_end`."""
+    """Of `tests.bench.raft.front_end`."""
 
     def data_received(self, data: bytes) -> None:
         *lines, self._rest = (self._rest + data).split(b"\n")
