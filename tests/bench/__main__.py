@@ -22,6 +22,7 @@ from raftctl.sandbox.distribution import find_or_fetch
 from tests.bench import machine, names, page, parts, results
 from tests.bench.choices import BACKUP_STEPS, DISKS, WORKLOADS, Choices
 from tests.bench.results import Results, Run
+from tests.support.faults.delay import TUN
 from tests.support.programs.haproxy import haproxy_command
 
 
@@ -42,7 +43,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--workload", **several, dest="workloads", choices=WORKLOADS)
     add("--clients", **several, type=_positive, help=f"default: {' '.join(map(str, default.clients))}")
     add("--disk", **several, dest="disks", choices=DISKS)
-    add("--seconds", type=_positive, help=f"of each sample; default: {default.seconds}")
+    add("--seconds", type=_positive, help=f"of each sample, also in `zones`; default: {default.seconds}")
     add(
         "--candidate",
         action="append",
@@ -91,7 +92,7 @@ def _option(text: str) -> tuple[str, str]:
 def _choices(options: argparse.Namespace) -> Choices:
     given = {field.name: getattr(options, field.name, None) for field in dataclasses.fields(Choices)}
     given["candidates"] = {" ".join(map("=".join, pairs)): dict(pairs) for pairs in options.candidate}
-    defaults = page.CHOICES if options.docs and options.part != [parts.BACKUPS] else Choices()
+    defaults = page.CHOICES if options.docs and set(options.part or page.PUBLISHED) - set(page.APART) else Choices()
     return dataclasses.replace(defaults, **{name: value for name, value in given.items() if value is not None})
 
 
@@ -104,6 +105,8 @@ def method(part: str, choices: Choices) -> str:
     words = ["make", "bench", f"PART={part}", f"ROUNDS={choices.rounds}"]
     lengths = ("seconds",) if part == parts.THROUGHPUT else ("faults", "idle_seconds")
     lengths += ("dead_seconds",) if part == parts.ADDRESS else ()
+    if part == parts.ZONES:
+        lengths = ("faults", "seconds")
     if part == parts.BACKUPS:
         lengths = ("faults", "steps", "gigabytes", "transactions", "archive_seconds")
     changed = [name for name in lengths if getattr(choices, name) != getattr(Choices(), name)]
@@ -121,7 +124,7 @@ def _new_runs(chosen: Sequence[str], choices: Choices, earlier: Results, *, for_
     here, runs = _machine(), {}
     for part in chosen:
         run = runs[part] = Run(
-            here, _docs_method(choices) if for_docs and part != parts.BACKUPS else method(part, choices)
+            here, _docs_method(choices) if for_docs and part not in page.APART else method(part, choices)
         )
         if old := earlier.get(part):
             if old.machine != here:
@@ -138,6 +141,8 @@ def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
     loaded = [part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS)]
     if loaded and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
         raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")
+    if parts.ZONES in chosen and not TUN.exists():
+        raise SystemExit(f"the part zones needs {TUN} for its delay: run `modprobe tun`")
     if parts.ADDRESS in chosen:
         try:
             haproxy_command()
@@ -148,7 +153,8 @@ def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
 def main(arguments: Sequence[str] | None = None) -> None:
     parser = _parser()
     options = parser.parse_args(arguments)
-    all_parts, all_systems = (page.PUBLISHED, page.SYSTEMS) if options.docs else (parts.PARTS, names.ALL)
+    published = page.SYSTEMS.union(*page.APART.values())
+    all_parts, all_systems = (page.PUBLISHED, published) if options.docs else (parts.PARTS, names.ALL)
     choices, systems, failed = _choices(options), set(options.system or all_systems), set()
     chosen = [part for part in options.part or all_parts if systems & set(parts.PARTS[part].systems)]
     if not chosen:
@@ -172,9 +178,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
     print(page.report(runs))
     if failed:
         raise SystemExit(f"not measured completely: repeat the command with PART='{' '.join(sorted(failed))}'")
-    if options.docs and parts.BACKUPS in chosen:
-        page.publish_backups(stored)
-    if options.docs and chosen != [parts.BACKUPS]:
+    for part in page.APART:
+        if options.docs and part in chosen:
+            page.publish_apart(part, stored)
+    if options.docs and set(chosen) - set(page.APART):
         page.publish(stored)
 
 

@@ -15,7 +15,7 @@ from raftctl.sandbox.base import AnySandbox, Target
 from raftctl.sandbox.layout import Shape
 from tests.bench import names
 from tests.bench.aged import AGES, Age, Crowd, start_aged
-from tests.bench.sandboxes import planned
+from tests.bench.sandboxes import data_members, planned
 from tests.bench.unmanaged import (
     DATABASE,
     GroupAlone,
@@ -26,6 +26,7 @@ from tests.bench.unmanaged import (
     Unmanaged,
     start_unmanaged,
 )
+from tests.support.faults.delay import delayed
 from tests.support.stage import SideClient, Stage, stage_of
 from tests.support.waiting import wait_until
 
@@ -34,16 +35,19 @@ PATIENCE_SECONDS: Final = 20.0
 SETTLE_SECONDS: Final = 1.0  # a cluster that has just started still works
 # Within the cooldown, a second failover for the same cause waits a second longer.
 REPEATED: Final = "failover.cooldown=0s"
+ZONES: Final = ("a", "a", "b", "b", "c")  # 2+2+witness
+REGION: Final = "far"
+ZONE_TRIP_SECONDS, REGION_TRIP_SECONDS = 0.002, 0.060
 
 
 class System:
-    """A running cluster, with or without raftctl."""
+    """A running cluster, with or without raftctl. `names`: the members that can become the primary."""
 
     def __init__(self, running: Stage | Unmanaged, crowd: Crowd | None = None) -> None:
         self.running, self._crowd = running, crowd
         self.stage = running if isinstance(running, Stage) else None
         self.sandbox: AnySandbox = running.sandbox
-        self.names = self.sandbox.layout.names
+        self.names = data_members(self.sandbox)
         with connect(self.endpoint(self.primary), timeout=30.0) as conn:
             conn.execute(f"CREATE TABLE {DATABASE}.side (id BIGINT AUTO_INCREMENT PRIMARY KEY)")
         time.sleep(SETTLE_SECONDS)
@@ -115,6 +119,34 @@ def _unmanaged(kind: type[Unmanaged], *, nodes: int = 3) -> Iterator[System]:
         yield System(running)
 
 
+@contextlib.contextmanager
+def _zoned(*, distant: int = 0) -> Iterator[System]:
+    """`distant`: how many members the region has. They do not vote."""
+    settings, zones = parse_settings((REPEATED, "durability=zone")), ZONES + (REGION,) * distant
+    with planned(Shape(4, 1, True, settings, non_voters=distant, zones=zones)) as sandbox:
+        stage = stage_of(sandbox)
+        with _apart(sandbox):
+            yield System(stage)
+
+
+@contextlib.contextmanager
+def _plain_zoned() -> Iterator[System]:
+    with planned(Shape(4, 1, True, bootstrap=False, zones=ZONES), Plain.options) as sandbox:
+        sandbox.start_all()
+        with _apart(sandbox):
+            yield System(Plain(sandbox))
+
+
+def _apart(sandbox: AnySandbox) -> contextlib.AbstractContextManager[None]:
+    layout = sandbox.layout
+
+    def round_trip(*ends: str) -> float:
+        zones = {layout.member(name).zone for name in ends}
+        return 0.0 if len(zones) == 1 else REGION_TRIP_SECONDS if REGION in zones else ZONE_TRIP_SECONDS
+
+    return delayed(layout.network(), layout.names, round_trip)
+
+
 START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]] = {
     names.RAFTCTL: managed,
     names.FROM_DISK: partial(managed, "acknowledge_from=disk"),
@@ -131,4 +163,7 @@ START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]]
     names.SCRIPT: partial(_unmanaged, Script),
     names.SCRIPT_FROM_DISK: partial(_unmanaged, ScriptFromDisk),
     names.SCRIPT_OF_NINE: partial(_unmanaged, Script, nodes=9),
+    names.ZONED: _zoned,
+    names.WITH_REGION: partial(_zoned, distant=2),
+    names.PLAIN_ZONED: _plain_zoned,
 }

@@ -17,10 +17,14 @@ PLAIN: Final = "plain semi-sync"
 SCRIPT: Final = "bare SQL"
 SCRIPT_FROM_DISK: Final = "bare SQL, disk"
 SCRIPT_OF_NINE: Final = "bare SQL, 9 members"
+ZONED: Final = "raftctl, zones"
+WITH_REGION: Final = "raftctl, zones and region"
+PLAIN_ZONED: Final = "plain semi-sync, zones"
 
 ALL: Final = (
     *(RAFTCTL, FROM_DISK, FIVE, NINE, HASTY, WITH_VIP, MEDIUM, LARGE, ENGINE_GROUP),
     *(GROUP, GROUP_TUNED, PLAIN, SCRIPT, SCRIPT_FROM_DISK, SCRIPT_OF_NINE),
+    *(ZONED, WITH_REGION, PLAIN_ZONED),
 )
 
 # How the clients of the part `address` reach the primary.

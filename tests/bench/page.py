@@ -1,4 +1,4 @@
-"""The figures in the manual and the READMEs, generated from the samples of one run, and of one for backups.
+"""The figures in the manual and the READMEs, generated from the samples of one run, and of those in `APART`.
 
 A page has a pair of comments for each table: `<!-- NAME -->` and `<!-- end -->`."""
 
@@ -19,7 +19,6 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 _FOLDER: Final = "docs/understand"
 PAGE: Final = f"{_FOLDER}/performance.md"
 SAMPLES: Final = f"{_FOLDER}/performance.json"
-BACKUP_SAMPLES: Final = f"{_FOLDER}/performance-backups.json"  # that part takes as long as all the others
 PAGES: Final = (PAGE, "README.md", "README.zh-CN.md")
 
 # What `--docs` measures. It is small, so that all figures can be renewed together.
@@ -37,6 +36,11 @@ SYSTEMS: Final = frozenset(system for systems in PUBLISHED.values() for system i
 CHOICES: Final = Choices(
     rounds=2, faults=3, idle_seconds=10, dead_seconds=15, seconds=4, workloads=("oltp_write_only",), disks=("local",)
 )
+# These parts take long, so each has its own run, file and table. It needs these samples, by system.
+APART: Final = {
+    "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
+    "zones": {names.PLAIN_ZONED: ("commit",), names.ZONED: ("zone_lost",), names.WITH_REGION: ("host_lost",)},
+}
 
 _BLOCK: Final = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.DOTALL)
 _OUTAGES: Final = {
@@ -115,6 +119,7 @@ BLOCKS: Final = {
         clusters="`status` of 200 clusters (s)",
         clusters_mb="the memory that this adds (MB)",
     ),
+    "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
 }
 
@@ -153,8 +158,9 @@ def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
     texts = {name: block(name, results) for name in BLOCKS}
     texts |= {name: _comparison(name, results) for name in _COMPARISONS}
     texts["source"] = "\n\n".join(sources(results))
-    backups = load(root / BACKUP_SAMPLES)
-    texts["backups"] = "\n\n".join([*sources(backups), block("backups", backups)])
+    for part in APART:
+        own = load(_samples_of(part, root))
+        texts[part] = "\n\n".join([*sources(own), block(part, own)])
 
     def filled(found: re.Match[str]) -> str:
         return f"<!-- {found[1]} -->\n{texts[found[1]]}\n<!-- end -->"
@@ -166,12 +172,16 @@ def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
     }
 
 
-def publish_backups(stored: Results, root: Path = ROOT) -> None:
-    """Replace the samples and the table of backups. Raises SystemExit, before any change, if a step is missing."""
-    run = stored.get("backups")
-    if run is None or not {"plan", "tps on", "tps off", "killed hanging"} <= run.samples.keys():
-        raise SystemExit("the docs are unchanged, because the part backups lacks samples: use --add and --steps")
-    save(root / BACKUP_SAMPLES, {"backups": run})
+def _samples_of(part: str, root: Path) -> Path:
+    return root / _FOLDER / f"performance-{part}.json"
+
+
+def publish_apart(part: str, stored: Results, root: Path = ROOT) -> None:
+    """Replace samples and table of a part in `APART`. Raises SystemExit, before any change, if it lacks some."""
+    run = stored.get(part)
+    if run is None or not all(run.of(key, system) for system, keys in APART[part].items() for key in keys):
+        raise SystemExit(f"the docs are unchanged, because the part {part} lacks samples: measure the rest with --add")
+    save(_samples_of(part, root), {part: run})
     (root / PAGE).write_text(generated(load(root / SAMPLES), root)[PAGE])
 
 

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.bench import address, footprint, group_commits, names, outages, throughput
+from tests.bench import address, footprint, group_commits, names, outages, throughput, zones
 from tests.bench.backups import on_clusters, on_one_server
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
@@ -33,6 +33,7 @@ class Part(NamedTuple):
 
 THROUGHPUT: Final = "throughput"  # it has no steps: its clusters exist side by side
 ADDRESS: Final = "address"
+ZONES: Final = "zones"
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
 _OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive, "outage": on_clusters.outage}
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
@@ -60,6 +61,7 @@ PARTS: Final = {
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),
+    ZONES: Part((names.PLAIN_ZONED, names.ZONED, names.WITH_REGION), (zones.links, zones.commits, zones.losses)),
     BACKUPS: Part((names.RAFTCTL,)),
 }
 

@@ -46,6 +46,10 @@ def planned(shape: Shape, options: Mapping[str, str] | None = None) -> Iterator[
         shutil.rmtree(parent, ignore_errors=True)
 
 
+def data_members(sandbox: AnySandbox) -> list[str]:
+    return [member.name for member in sandbox.layout.members if member.vote and not member.witness]
+
+
 def place(sandbox: AnySandbox, name: str) -> MySQLPlace:
     return sandbox.layout.place(sandbox.directory, sandbox.layout.member(name))
 

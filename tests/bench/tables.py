@@ -181,9 +181,7 @@ def backups(runs: Sequence[Run]) -> str:
     (run,) = runs
 
     def row(title: str, key: str, against: str = "", base: str = "", target: str = "") -> list[str]:
-        mine, its = run.of(key, names.RAFTCTL), run.of(base, names.RAFTCTL)
-        ratio = statistics.median(mine) / statistics.median(its) if mine and its else None
-        return [title, spread(mine), f"{against}: {spread(its)}" if its else "", _ratio(ratio), target]
+        return _row(title, run.of(key, names.RAFTCTL), against, run.of(base, names.RAFTCTL), target)
 
     rows = [
         row("sysbench with the archive (transactions/s)", "tps on", "without", "tps off", "≥ 0.95"),
@@ -203,6 +201,40 @@ def backups(runs: Sequence[Run]) -> str:
     many = f"{max(run.of('snapshots', names.RAFTCTL), default=0):,.0f} snapshots"
     titles = {"list_first": "`backup list` without a cache", "list": "`backup list`", "plan": "planning a restore"}
     rows += (row(f"{many}: {title} (s)", key) for key, title in titles.items())
+    return _with_targets(rows)
+
+
+def zones(runs: Sequence[Run]) -> str:
+    """Like `backups`. Commits are compared within a round, because the speed of the disk drifts."""
+    (run,) = runs
+    zoned, distant = names.ZONED, names.WITH_REGION
+
+    def commit(title: str, system: str, against: str, base: str) -> list[str]:
+        figures = _row(title, run.of("commit", system), against, run.of("commit", base))[:3]
+        return [*figures, _ratio(run.paired_ratio("commit", system, base)), "≤ 1.1"]
+
+    host = run.of("host_lost", zoned)
+    rows = (
+        _row("round trip between zones (ms)", [ms for name in run.systems for ms in run.of("zone_trip", name)]),
+        _row("round trip to the region (ms)", run.of("region_trip", distant)),
+        commit("commit with `durability: zone` (ms)", zoned, "plain semi-sync", names.PLAIN_ZONED),
+        _row("primary's zone lost: no writes for (s)", run.of("zone_lost", zoned), "its host", host, "≤ 1.3"),
+        _row("the same, with the Raft leader in it (s)", run.of("leader_lost", zoned), "its host", host, "≤ 1.3"),
+        _row("other data zone lost: no writes for (s)", run.of("other_zone_lost", zoned)),
+        commit("with a region: commit (ms)", distant, "without", zoned),
+        _row("with a region: primary's host lost (s)", run.of("host_lost", distant), "without", host, "≤ 1.1"),
+    )
+    return _with_targets(rows)
+
+
+def _row(
+    title: str, mine: Sequence[float], against: str = "", its: Sequence[float] = (), target: str = ""
+) -> list[str]:
+    ratio = statistics.median(mine) / statistics.median(its) if mine and its else None
+    return [title, spread(mine), f"{against}: {spread(its)}" if its else "", _ratio(ratio), target]
+
+
+def _with_targets(rows: Iterable[Sequence[str]]) -> str:
     return markdown(["", "measured", "against", "ratio", "target"], (cells for cells in rows if cells[1]))
 
 

@@ -19,7 +19,7 @@ from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.layout import Shape
 from raftctl.secret import Secret
-from tests.bench.sandboxes import as_root, place, planned
+from tests.bench.sandboxes import as_root, data_members, place, planned
 
 DATABASE: Final = "app"
 USER: Final = "app"
@@ -37,7 +37,7 @@ class Unmanaged(abc.ABC):
 
     def __init__(self, sandbox: AnySandbox) -> None:
         self.sandbox = sandbox
-        self.names = sandbox.layout.names
+        self.names = data_members(sandbox)
         self.primary = self.names[0]
         self.admin = {name: as_root(place(sandbox, name).socket) for name in self.names}
         for step in (self._prepare, self.configure):
@@ -117,7 +117,7 @@ class GroupTuned(GroupAlone):
 class Script(Unmanaged):
     """Semi-sync, and a script that sends only the statements that a change of primary needs.
 
-    A commit waits for as many acknowledgements as raftctl would require: a majority has it.
+    A commit waits for as many acknowledgements as raftctl would require: a majority has it, or else another zone.
 
     This is the lower limit: it has no quorum, proves nothing, and knows at once what has failed."""
 
@@ -127,8 +127,11 @@ class Script(Unmanaged):
     def configure(self, name: str) -> None:
         run = self.admin[name].execute
         run(f"SET GLOBAL sync_relay_log = {self.sync_relay_log}")
-        run("SET GLOBAL rpl_semi_sync_replica_enabled = ON")
-        run("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = %s", (len(self.names) // 2,))
+        member = self.sandbox.layout.member
+        home = member(self.primary).zone
+        if not home or member(name).zone != home:
+            run("SET GLOBAL rpl_semi_sync_replica_enabled = ON")
+        run("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = %s", (1 if home else len(self.names) // 2,))
         if name == self.primary:
             run("SET GLOBAL rpl_semi_sync_source_enabled = ON")
             return

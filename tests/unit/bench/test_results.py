@@ -60,7 +60,7 @@ def test_every_system_can_start_and_every_part_is_shown() -> None:
     assert set(START) == set(names.ALL) == {name for part in PARTS.values() for name in part.systems}
     assert PARTS.keys() <= {part for block in page.BLOCKS.values() for part in block.parts}
     text = (page.ROOT / page.PAGE).read_text()
-    published = [name for name, block in page.BLOCKS.items() if {*page.PUBLISHED, "backups"} & {*block.parts}]
+    published = [name for name, block in page.BLOCKS.items() if {*page.PUBLISHED, *page.APART} & {*block.parts}]
     assert [name for name in page.BLOCKS if f"<!-- {name} -->" in text] == published
 
 
@@ -119,14 +119,37 @@ def test_each_figure_of_backups_is_divided_by_its_own_yardstick() -> None:
 def test_backups_and_the_other_parts_are_published_apart(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page.publish(one_run(), project)
     with pytest.raises(SystemExit):
-        page.publish_backups({"backups": KILLED}, project)
+        page.publish_apart("backups", {"backups": KILLED}, project)
     save(project / "bench.json", {"backups": backups()})
-    monkeypatch.setattr(page, "publish_backups", partial(page.publish_backups, root=project))
+    monkeypatch.setattr(page, "publish_apart", partial(page.publish_apart, root=project))
     main(["--docs", "--part", "backups", "--rounds", "0", "--json", str(project / "bench.json")])
     text = (project / page.PAGE).read_text()
     assert "4321" in text
     page.publish(one_run(), project)
     assert (project / page.PAGE).read_text() == text
+
+
+def zones() -> Run:
+    run = Run("a laptop", "a test")
+    run.add(names.PLAIN_ZONED, {"zone_trip": [2.1], "commit": [4]})
+    run.add(names.ZONED, {"commit": [5], "host_lost": [2], "zone_lost": [3], "leader_lost": [4]})
+    run.add(names.WITH_REGION, {"commit": [6], "host_lost": [1]})
+    return run
+
+
+def test_each_figure_of_zones_is_divided_by_its_own_yardstick() -> None:
+    table = tables.zones([zones()])
+    assert [cells_of(table, row)[3] for row in range(6)] == ["", "1.25", "1.50", "2.00", "1.20", "0.50"]
+
+
+def test_zones_are_published_only_with_all_systems(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page.publish(one_run(), project)
+    with pytest.raises(SystemExit):
+        page.publish_apart("zones", {"zones": zones().without({names.PLAIN_ZONED})}, project)
+    save(project / "bench.json", {"zones": zones()})
+    monkeypatch.setattr(page, "publish_apart", partial(page.publish_apart, root=project))
+    main(["--docs", "--part", "zones", "--rounds", "0", "--json", str(project / "bench.json")])
+    assert tables.zones([zones()]) in (project / page.PAGE).read_text()
 
 
 def test_other_parts_and_candidates_are_not_published(project: Path) -> None:
