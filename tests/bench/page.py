@@ -39,7 +39,11 @@ CHOICES: Final = Choices(
 # These parts take long, so each has its own run, file and table. It needs these samples, by system.
 APART: Final = {
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
-    "zones": {names.PLAIN_ZONED: ("commit",), names.ZONED: ("zone_lost",), names.WITH_REGION: ("host_lost",)},
+    "zones": {
+        names.PLAIN_ZONED: ("commit",),
+        names.ZONED: ("zone_lost",),
+        names.WITH_REGION: ("host_lost", "leader_ms 30"),
+    },
 }
 
 _BLOCK: Final = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.DOTALL)

@@ -89,6 +89,8 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
     for step in choices.steps if BACKUPS in results else ():
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
+    if ZONES in results:
+        yield from guarded([ZONES], ((ZONES, names.WITH_REGION, samples) for samples in zones.simulated()))
     for number, life in itertools.product(range(choices.rounds), lives(results)):
         chosen = list(dict.fromkeys(name for part in life for name in PARTS[part].systems if name in systems))
         for name in in_turn(chosen, number):

@@ -214,6 +214,7 @@ def zones(runs: Sequence[Run]) -> str:
         return [*figures, _ratio(run.paired_ratio("commit", system, base)), "≤ 1.1"]
 
     host = run.of("host_lost", zoned)
+    few, many = run.of("leader_ms 3", distant), run.of("leader_ms 30", distant)
     rows = (
         _row("round trip between zones (ms)", [ms for name in run.systems for ms in run.of("zone_trip", name)]),
         _row("round trip to the region (ms)", run.of("region_trip", distant)),
@@ -223,6 +224,7 @@ def zones(runs: Sequence[Run]) -> str:
         _row("other data zone lost: no writes for (s)", run.of("other_zone_lost", zoned)),
         commit("with a region: commit (ms)", distant, "without", zoned),
         _row("with a region: primary's host lost (s)", run.of("host_lost", distant), "without", host, "≤ 1.1"),
+        _row("the leader's CPU time with 30 non-voters (ms/s)", many, "with 3", few, "≤ 10"),
     )
     return _with_targets(rows)
 

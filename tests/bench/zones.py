@@ -7,14 +7,14 @@ from __future__ import annotations
 import itertools
 import statistics
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
 
 from raftctl.client.waiting import on_all
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
-from tests.bench import outages
+from tests.bench import non_voters, outages
 from tests.bench.choices import Choices
 from tests.bench.clusters import GIVE_UP_SECONDS, PATIENCE_SECONDS, REGION, System
 from tests.bench.results import Samples
@@ -26,6 +26,11 @@ from tests.support.waiting import wait_until
 # Even the region has applied a commit before the next begins. Otherwise its servers would take the processors from it.
 PAUSE_SECONDS: Final = 0.04
 _ACKNOWLEDGES: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_replica_status'"
+
+
+def simulated() -> Iterator[Samples]:
+    """Yield what needs no cluster."""
+    yield non_voters.measure()
 
 
 def links(system: System, choices: Choices) -> Samples:
@@ -89,9 +94,9 @@ def _other_zone_lost(system: System) -> float:
 def _cut_power(system: System, names: Sequence[str]) -> None:
     """The members hear nothing of it. A kill alone would close the connections, which they notice at once."""
     sandbox = system.sandbox
-    on_all(lambda name: sandbox.freeze(name, Target.HOST), names)
+    sandbox.freeze_hosts(names)
     sandbox.partition([names], one_way=True)
-    on_all(lambda name: sandbox.kill(name, Target.HOST), names)
+    sandbox.power_off(names)
 
 
 def _restore_power(system: System) -> None:

@@ -133,13 +133,13 @@ def zones() -> Run:
     run = Run("a laptop", "a test")
     run.add(names.PLAIN_ZONED, {"zone_trip": [2.1], "commit": [4]})
     run.add(names.ZONED, {"commit": [5], "host_lost": [2], "zone_lost": [3], "leader_lost": [4]})
-    run.add(names.WITH_REGION, {"commit": [6], "host_lost": [1]})
+    run.add(names.WITH_REGION, {"commit": [6], "host_lost": [1], "leader_ms 3": [2], "leader_ms 30": [8]})
     return run
 
 
 def test_each_figure_of_zones_is_divided_by_its_own_yardstick() -> None:
     table = tables.zones([zones()])
-    assert [cells_of(table, row)[3] for row in range(6)] == ["", "1.25", "1.50", "2.00", "1.20", "0.50"]
+    assert [cells_of(table, row)[3] for row in range(7)] == ["", "1.25", "1.50", "2.00", "1.20", "0.50", "4.00"]
 
 
 def test_zones_are_published_only_with_all_systems(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
