@@ -2,8 +2,8 @@
 
 The decisions are the production code.
 
-It covers changes of the sync set and of k, acknowledgements, crashes, power cuts and failovers. A server is only a few
-fields. The random model (`cluster.world`) covers the rest: torn relay logs, reordered messages, abandoned
+It covers changes of the sync set and of k, acknowledgements, crashes, power cuts, failovers and zones. A server is only
+a few fields. The random model (`cluster.world`) covers the rest: torn relay logs, reordered messages, abandoned
 statements, time. All delays are as bad as possible: a member that takes no step is slow, a lease never ends, and every
 waiting time is over at once.
 
@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -26,6 +26,7 @@ from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState
+from raftctl.cluster.zones import by_zone
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.proofs import Proofs
@@ -36,10 +37,11 @@ from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView, Seen, proof, receives
 from tests.simulation.cluster.mysqld import REFUSED, Violation
 from tests.simulation.cluster.world import Rules
+from tests.simulation.cluster.zone_checks import acknowledgers, check_kept, check_not_passive, check_two_zones
 
 replace = msgspec.structs.replace
-NAMES = ("db1", "db2", "db3")
-UUIDS = tuple(f"{i:08x}-0000-0000-0000-000000000001" for i in range(1, 4))
+NAMES = ("db1", "db2", "db3", "db4", "db5")
+UUIDS = tuple(f"{i:08x}-0000-0000-0000-000000000001" for i in range(1, len(NAMES) + 1))
 NOBODY = -1
 LONG = 1e6
 STEPS_MAX = 8
@@ -82,7 +84,8 @@ class Model(NamedTuple):
     `heard` and `first` are numbers of reports. `fresh`: whether each report was made on the newest state.
     `acknowledged`: the transactions that clients know to be committed. `opened`: the newest epoch that became writable.
     `epochs`: each server's own epoch. `crashes`, `cuts`, `writes`, `silences` and `wishes`: how many may still happen.
-    `lags`: to apply is a step of its own. That only matters for power cuts, and multiplies the states."""
+    `lags`: to apply is a step of its own. That only matters for power cuts, and multiplies the states.
+    `silent`: the controllers that are cut off, as a bit mask. `wishes` are switchovers and `Tables.orders`."""
 
     state: int
     servers: tuple[Server, ...]
@@ -104,9 +107,13 @@ class Model(NamedTuple):
 
 @dataclasses.dataclass
 class Tables:
-    """Stores what each number stands for, and caches the production code's answers."""
+    """Stores what each number stands for, and caches the production code's answers.
+
+    A person may ask for a switchover to one of `targets` ("": to any member), or give one of `orders`."""
 
     rules: Rules
+    targets: tuple[str, ...] = ("",)
+    orders: Mapping[str, Callable[[ClusterState], AnyCommand]] = dataclasses.field(default_factory=dict)
     states: list[ClusterState] = dataclasses.field(default_factory=list)
     reports: list[MemberReport] = dataclasses.field(default_factory=list)
     proofs: list[Proofs] = dataclasses.field(default_factory=lambda: [Proofs()])
@@ -133,7 +140,7 @@ class Tables:
             ),
             *(state.sync_set, state.required_acks, state.source_acks, state.locked, state.failover_cause),
             *(state.settings.durability, state.settings.durability_policy, tuple(state.rebuilds.items())),
-            state.settings.acknowledge_from,
+            *(state.settings.acknowledge_from, state.passive, *(member.zone for member in state.members.values())),
             *sorted((member, str(held)) for member, held in state.held.items()),
         )
         number = self._state_numbers.setdefault(key, len(self.states))
@@ -160,7 +167,10 @@ class Tables:
     def decide(self, model: Model) -> AnyCommand | None:
         key = (model.state, model.heard, model.first, model.fresh, model.silent)
         if key not in self._decided:
-            self._decided[key] = self.rules.decide(self.states[model.state], self.view(model)).command
+            state, view = self.states[model.state], self.view(model)
+            command = self._decided[key] = self.rules.decide(state, view).command
+            if command is not None:
+                check_kept(state, self.states[self.apply(model.state, command)], view)
         return self._decided[key]
 
     def apply(self, state: int, command: AnyCommand) -> int:
@@ -181,7 +191,7 @@ class Tables:
         Every member that was not heard for some time counts as silent."""
         state, members = self.states[model.state], {}
         for i, name in enumerate(NAMES[: len(model.servers)]):
-            if model.heard[i] == NOBODY or i == model.silent:
+            if model.heard[i] == NOBODY or model.silent >> i & 1:
                 continue
             version = state.version if model.fresh[i] else state.version - 1
             report = replace(self.reports[model.heard[i]], version=version)
@@ -296,7 +306,7 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
     for i, server in enumerate(model.servers):
         stepped = controller_steps(model, tables, i)
         yield f"{NAMES[i]} looks and acts", stepped
-        if i != model.silent:
+        if not model.silent >> i & 1:
             yield f"{NAMES[i]} looks", controller_steps(model, tables, i, acts=False)
         yield f"{NAMES[i]} takes all its steps", model if stepped == model else further_steps(stepped, tables, i)
         if server.alive and server.writable and model.writes:
@@ -316,17 +326,38 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
             if server.unsynced:
                 yield f"{NAMES[i]} loses power, but no transaction", rebooted(model, i, lost=0)
     yield "the leader decides", led(model, tables, tables.decide(model))
-    if model.wishes:
-        wish = request_switchover(tables.states[model.state], tables.view(model), by="ann")
+    for label, wish in _wishes(model, tables) if model.wishes else ():
+        yield f"a person {label}", led(model, tables, wish)._replace(wishes=model.wishes - 1)
+    yield from _losses(model, tables)
+
+
+def _wishes(model: Model, tables: Tables) -> Iterator[tuple[str, AnyCommand]]:
+    state = tables.states[model.state]
+    for target in tables.targets:
+        wish = request_switchover(state, tables.view(model), target=target, by="ann")
         if isinstance(wish, BeginSwitchover):
-            yield "a person asks for a switchover", led(model, tables, wish)._replace(wishes=model.wishes - 1)
-    if model.silent != NOBODY:
-        back = model.servers[model.silent]._replace(state=NOBODY)
-        yield f"{NAMES[model.silent]} is heard again", _with(model, model.silent, back)._replace(silent=NOBODY)
+            yield "asks for a switchover" + (f" to {target}" if target else ""), wish
+    yield from ((label, order(state)) for label, order in tables.orders.items())
+
+
+def _losses(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
+    """Cut a controller or a zone off, or a zone's power. Replication may go on in a cut, in either direction."""
+    found = by_zone(tables.states[model.state].members.values())
+    zones = {f"zone {zone}": members for zone, members in found.items() if len(members) > 1}
+    if model.silent:
+        back = tuple(server._replace(state=NOBODY) for server in model.servers)
+        yield "all are heard again", model._replace(servers=back, silent=0)
     elif model.silences:
-        for i, server in enumerate(model.servers):
-            cut = _with(model, i, server._replace(state=model.state))
-            yield f"{NAMES[i]}'s controller is cut off", cut._replace(silent=i, silences=model.silences - 1)
+        for who, members in ({f"{name}'s controller": (name,) for name in NAMES[: len(model.servers)]} | zones).items():
+            cut = model._replace(silent=mask_of(members), silences=model.silences - 1)
+            for i in map(NAMES.index, members):
+                cut = _with(cut, i, cut.servers[i]._replace(state=model.state))
+            yield f"{who} is cut off", cut
+    for who, members in zones.items() if model.cuts else ():
+        dark = model
+        for i in map(NAMES.index, members):
+            dark = rebooted(dark, i, lost=dark.servers[i].unsynced)
+        yield f"{who} loses power", dark._replace(cuts=model.cuts - 1)
 
 
 def _with(model: Model, index: int, server: Server) -> Model:
@@ -358,7 +389,7 @@ def controller_steps(model: Model, tables: Tables, me: int, *, acts: bool = True
     server = model.servers[me]
     number = model.state if server.state == NOBODY else server.state
     heard, plan = tables.look(number, me, server, len(clients_of(model, me)))
-    if me != model.silent:
+    if not model.silent >> me & 1:
         model = _hear(model, tables, me, heard)
     # These two have no effect here.
     steps = [action for action in plan.actions if not isinstance(action, (do.FlushPendingAcks, do.KeepSettings))]
@@ -546,6 +577,8 @@ def received(model: Model, tables: Tables, me: int, *, acknowledges: bool) -> Mo
     model = _with(model, me, server._replace(has=server.has | new))
     if not acknowledges:
         return model
+    if source.waiting:
+        check_not_passive(tables.states[model.state], NAMES[me], NAMES[server.source])
     waiting = tuple((t, ackers | 1 << me) for t, ackers in source.waiting)
     return settled(_with(model, server.source, source._replace(waiting=waiting)), tables, server.source)
 
@@ -568,19 +601,19 @@ def settled(model: Model, tables: Tables, me: int) -> Model:
 
 
 def check(model: Model, tables: Tables) -> None:
-    """Check rules R2, R6 and R13.
+    """Check rules R2, R6, R13 and R20.
 
-    Acknowledged writes must be on the primary's disk. They must also be in the required GTIDs, or on at least k other
-    members of S. A member that has forgotten counts, because no failover relies on it."""
+    Acknowledged writes must be on the primary's disk. They must also be in the required GTIDs, or on at least k of
+    the acknowledgers. A member that has forgotten counts, because no failover relies on it."""
     state = tables.states[model.state]
     primary = state.primary or state.previous_primary
     server = model.servers[NAMES.index(primary)]
     if missing := model.acknowledged & ~(server.has & ~server.unsynced):
         raise Violation("primary-disk", f"{gtids(missing)} is not on the disk of {primary}")
-    replicas = [s for name, s in zip(NAMES, model.servers, strict=False) if name in state.sync_set and name != primary]
     for t in range(model.acknowledged.bit_length()):
         if not model.acknowledged >> t & 1 or state.required_gtids.has(UUIDS[0], t + 1):
             continue
-        holders = sum(1 for s in replicas if s.has >> t & 1 or s.mark == FORGOT)
-        if holders < state.required_acks:
-            raise Violation("ack-set", f"{gtids(1 << t)} is on {holders} of {state.sync_set} besides {primary}")
+        holders = {name for name, s in zip(NAMES, model.servers, strict=False) if s.has >> t & 1 or s.mark == FORGOT}
+        if len(holders.intersection(acknowledgers(state))) < state.required_acks:
+            raise Violation("ack-set", f"{gtids(1 << t)} is only on {holders}; {acknowledgers(state)} acknowledge")
+        check_two_zones(state, holders)

@@ -5,8 +5,10 @@ The search is breadth-first."""
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
 from typing import Any
 
+from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner.local.proofs import Proofs
 from tests.simulation.cluster.mysqld import Violation
@@ -43,7 +45,8 @@ class Start:
     on.
     `purged`: the primary has purged binary logs that the others need; they hold what it has acknowledged since its
     promotion. `wiped`: the others have no data. `dead`: members that do not run.
-    `cuts`: how many hosts may lose power. `after`: steps that lead from there to the start, and use up no allowance."""
+    `cuts`: how many hosts may lose power. `after`: steps that lead from there to the start, and use up no allowance.
+    `targets`, `orders`: as in `Tables`."""
 
     name: str
     data: int = 3
@@ -60,6 +63,8 @@ class Start:
     dead: tuple[str, ...] = ()
     cuts: int = 0
     after: tuple[str, ...] = ()
+    targets: tuple[str, ...] = ("",)
+    orders: dict[str, Callable[[ClusterState], AnyCommand]] = dataclasses.field(default_factory=dict)
 
     def model(self, tables: Tables) -> Model:
         model = self._steady(tables)
@@ -85,7 +90,7 @@ class Start:
                 alive=name not in self.dead,
                 receiving=name not in state.locked and not self.purged,
                 purged=self.purged,
-                acknowledges=acks > 0 and (name in state.sync_set or self.outsiders),
+                acknowledges=acks > 0 and (name in state.acknowledgers or self.outsiders),
                 proofs=compared,
             )
             for name in NAMES[1 : self.data]
@@ -97,7 +102,7 @@ class Start:
             heard=nothing,
             first=nothing,
             fresh=(False,) * self.data,
-            silent=NOBODY,
+            silent=0,
             acknowledged=held,
             opened=1,
             epochs=(1,) + (0,) * (self.data - 1),
@@ -133,7 +138,7 @@ class Explored:
 
 def explore(start: Start, *, depth: int, states_max: int, rules: Rules | None = None) -> Explored:
     """Search all that can happen in `depth` steps, but at most `states_max` states."""
-    tables = Tables(rules or Rules())
+    tables = Tables(rules or Rules(), start.targets, start.orders)
     first = start.model(tables)
     ways: dict[int, tuple[int, str]] = {hash(first): (0, "")}
     level = [first]
@@ -163,7 +168,7 @@ def settle(start: Start) -> tuple[Model, ClusterState]:
     """Write once, then let all members finish their work. Return the end.
 
     There are no faults. The write has no acknowledgement at first."""
-    tables = Tables(Rules())
+    tables = Tables(Rules(), start.targets, start.orders)
     model = written(start.model(tables), tables, 0)
     for _ in range(ROUNDS):
         for me in range(start.data):

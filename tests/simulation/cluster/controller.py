@@ -45,11 +45,11 @@ class Task:
 
 
 class Controller:
-    def __init__(self, name: str, world: World, rng: random.Random) -> None:
+    def __init__(self, name: str, world: World, rng: random.Random, mysqld: Mysqld | None = None) -> None:
         self.name = name
         self._world = world
         self._rng = rng
-        self.mysqld: Mysqld = world.mysqlds[name]
+        self.mysqld: Mysqld = mysqld or world.mysqlds[name]
         self.mark = Mark(self.mysqld, world.rules)
         self.held_file = HeldFile()
         self.knows_login = True  # on disk: that replication has the current password

@@ -45,6 +45,10 @@ class Config:
     tear_probability: float = 0.0  # that a power cut tears the relay log
     setback_rate: float = 0.0  # resets and restores that take transactions from a member (rule R16)
     has_operator: bool = False  # a person accepts a loss if the cluster asks for that after the faults have ended
+    zones: str = ""  # for `ZoneWorld`: a letter for each data member, and one more if there is a witness
+    durability: str = "zone"  # for `ZoneWorld`, at first
+    zone_fault_rate: float = 0.0
+    change_rate: float = 0.0  # of the durability, its policy, or a member's zone
 
     @classmethod
     def drawn(cls, rng: random.Random, power_rng: random.Random) -> Config:

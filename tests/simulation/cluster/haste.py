@@ -59,7 +59,7 @@ class Haste:
         view = leader.view()
         seen = view.members.get(state.primary)
         silence = min(seen.age if seen else now, view.listening_seconds)
-        replicas = [m for m in state.sync_set if m != state.primary and view.up(state, m)]
+        replicas = [m for m in state.acknowledgers if view.up(state, m)]
         if any(self._for_long(self._receives, m) for m in replicas):
             patience = state.settings.lease_ttl
         elif all(self._for_long(self._reaches, m) for m in replicas):

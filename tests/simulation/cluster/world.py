@@ -40,6 +40,7 @@ from tests.simulation.cluster.haste import Haste
 from tests.simulation.cluster.mysqld import Dump, Mysqld, Transaction, Violation
 from tests.simulation.cluster.outsiders import Outsiders
 from tests.simulation.cluster.setbacks import Operator, Setbacks
+from tests.simulation.cluster.zone_checks import acknowledgers, check_not_passive
 
 TICK = 0.25  # seconds of virtual time
 HEAL_TICKS_MAX = 600
@@ -169,6 +170,7 @@ class World:
                 f"log {len(self.log)}: {_brief(command)}"
                 + (" REJECTED" if state is before else f" -> {state.phase} e{state.epoch} {state.primary or '-'}")
                 + f" S={','.join(state.sync_set)} locked={','.join(state.locked)}"
+                + f" passive={','.join(state.passive)} k={state.required_acks}/{state.source_acks}"
             )
         )
         self.operator.note(before, state)
@@ -246,6 +248,10 @@ class World:
     def reachable(self, a: str, b: str) -> bool:
         return a == b or frozenset((a, b)) not in self.cut
 
+    def passes(self, sender: str, to: str) -> bool:
+        """Whether data arrive on a connection that is open already."""
+        return self.reachable(sender, to)
+
     def broadcast(self, report: MemberReport) -> None:
         if report.fenced_epoch:
             self._promised[report.member] = report.fenced_epoch
@@ -261,7 +267,7 @@ class World:
         for at, sender, to, report in messages:
             if at > self.now:
                 self._messages.append((at, sender, to, report))
-            elif self.reachable(sender, to) and self.controllers[to].running:
+            elif self.passes(sender, to) and self.controllers[to].running:
                 self.controllers[to].hear(report)
         self._deliver_acks()
         pending, self._pending = self._pending, []
@@ -285,7 +291,7 @@ class World:
             gone = self.mysqlds[member].dump is not dump
             if source.starts != dump.source_starts or not source.alive or (gone and self.rng.random() < 0.5):
                 continue
-            if at > self.now or source.frozen or not self.reachable(source.name, member):
+            if at > self.now or source.frozen or not self.passes(member, source.name):
                 self._acks.append((at, dump, member, position))
             else:
                 source.acknowledge(member, position)
@@ -402,14 +408,17 @@ class World:
     def _work_of_mysqld(self, mysqld: Mysqld) -> None:
         if not mysqld.answers:
             return
-        mysqld.hear(self.reachable, self.now)
+        hears = (lambda me, source: self.passes(source, me)) if mysqld.dump else self.reachable
+        mysqld.hear(hears, self.now)
         if self.rng.random() < self.receive_rate[mysqld.name]:
             before = len(mysqld.relay)
             source = mysqld.channel
-            dump = mysqld.receive(self.reachable, self.rng.randint(1, 4))
+            dump = mysqld.receive(hears, self.rng.randint(1, 4))
             if source is not None and len(mysqld.relay) > before:
                 self._check_promise(mysqld, source)
             if dump is not None:
+                if dump.source.waiting:
+                    check_not_passive(self.state, mysqld.name, dump.source.name)
                 delay = self.rng.choice((0.25, 2.0)) if self.rng.random() < self.config.ack_delay_rate else 0.0
                 self._acks.append((self.now + delay, dump, mysqld.name, dump.position))
         for _ in range(3):
@@ -517,14 +526,14 @@ class World:
     def check_acknowledged_held(self) -> None:
         """Check rules R6 and R13.
 
-        Acknowledged writes must be in the required GTIDs, or on at least k members of S besides the primary. A member
+        Acknowledged writes must be in the required GTIDs, or on at least k of the acknowledgers. A member
         that has forgotten counts, because no failover relies on it. Memory counts only where a mark is on disk.
         No number of copies is promised for a write that somebody has taken from a member (rule R16)."""
         state = self.state
         if not self.config.acks:
             return
         self._not_yet_required = [t for t in self._not_yet_required if not state.required_gtids.has(*t.gtid)]
-        replicas = [m for m in state.sync_set if m != (state.primary or state.previous_primary)]
+        replicas = acknowledgers(state)
         marks = [self.controllers[m].mark for m in replicas]
         for transaction in self._not_yet_required:
             holders = sum(1 for mark in marks if mark.answers_for(transaction))
@@ -533,9 +542,15 @@ class World:
 
     # --- a run ----------------------------------------------------------------------------------------
 
+    def faults(self) -> Faults:
+        return Faults(self)
+
+    def wanted_acks(self) -> int:
+        return self.config.acks
+
     def run(self, script: Script | None = None) -> None:
         """Run random or scripted faults, then let the cluster recover. Raises Violation."""
-        faults = Faults(self)
+        faults = self.faults()
         steps = script(self) if script else itertools.repeat(None, self.config.ticks)
         for _ in steps:
             if script is None:
@@ -576,14 +591,15 @@ class World:
         """Return what is still wrong, "" if the cluster is healthy."""
         state = self.state
         acks = (state.required_acks, state.source_acks)
-        whole = len(state.sync_set) == len(self.mysqlds) and acks == (self.config.acks, self.config.acks)
+        whole = len(state.sync_set) == len(self.mysqlds) and acks == (self.wanted_acks(),) * 2
         if state.phase is not Phase.STEADY or state.locked or not whole:
             return f"{state.phase} e{state.epoch} S={state.sync_set} k={acks} locked={state.locked}"
         primary = self.mysqlds[state.primary]
         if [m for m in self.mysqlds.values() if m.writable] != [primary]:
             return f"writable: {[m.name for m in self.mysqlds.values() if m.writable]}, primary: {primary.name}"
         for m in self.mysqlds.values():
-            replicates = m.dump is not None and m.channel is primary and m.acknowledging == bool(self.config.acks)
+            acknowledges = bool(self.config.acks) and m.name not in state.passive
+            replicates = m.dump is not None and m.channel is primary and m.acknowledging == acknowledges
             if m is not primary and not replicates:
                 return f"{m.name} does not replicate from {primary.name}"
             if m.executed_set != primary.executed_set or m.waiting or m.running:
@@ -593,14 +609,14 @@ class World:
     def _wrongly_marked(self) -> str:
         """Name a member that has still forgotten, has a torn relay log, or does not follow `acknowledge_from`."""
         state = self.state
-        for name in state.members:
+        for name in (name for name, member in state.members.items() if member.mysql):
             mysqld, mark = self.mysqlds[name], self.controllers[name].mark
             if mark.forgot or mysqld.tear is not None:
                 return f"{name} has not recovered from its loss of power"
             if self.controllers[name].memory.high_water.held.forgot:
                 return f"{name} has not recovered from going backwards"
-            wanted = mysqld.acknowledging and state.settings.acknowledge_from == "memory"
-            if not mark.exists == mysqld.from_memory == wanted:
+            wanted = name in state.passive or (mysqld.acknowledging and state.settings.acknowledge_from == "memory")
+            if mark.exists != wanted or (mysqld.from_memory != wanted and name not in state.passive):
                 return f"{name}: marked={mark.exists}, from_memory={mysqld.from_memory}, wanted={wanted}"
         return ""
 
@@ -615,6 +631,6 @@ class World:
 
 
 def _brief(command: c.AnyCommand) -> str:
-    fields = ("member", "target", "cause", "proof", "reporters", "certificate")
+    fields = ("member", "zone", "target", "cause", "proof", "reporters", "certificate")
     values = {field: getattr(command, field, "") for field in fields}
     return " ".join([str(type(command).__struct_config__.tag), *(f"{f}={v}" for f, v in values.items() if v)])
