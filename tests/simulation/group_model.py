@@ -270,7 +270,7 @@ def connects(model: Model, a: int, b: int) -> bool:
 
 
 def members_of(mask: int) -> list[int]:
-    return [i for i in range(len(NAMES)) if mask >> i & 1]
+    return [i for i in range(mask.bit_length()) if mask >> i & 1]
 
 
 def has_majority(model: Model, me: int) -> bool:

@@ -5,7 +5,7 @@ fenced: with each set of replicas that still receive, and each decision that its
 
 Checks:
 - `promoted`: the leader promotes another member, although the failsafe holds
-- `forced`: the primary goes on with a minority, which `force-members` takes for fenced
+- `forced`: the primary goes on with a minority of the voters, which `force-members` takes for fenced
 - `outsider`: a commit needs fewer than k members
 - `overlap`: a promotion without acknowledgements begins before the last permission has ended
 """
@@ -66,6 +66,16 @@ class OneMemberTooFew(Without):
     quorum = "members"
 
 
+class CountsNonVoters(Rules):
+    def terms(self, state):
+        return super().terms(replace(state, members={m: replace(one, vote=True) for m, one in state.members.items()}))
+
+
+class CountsPassive(Rules):
+    def terms(self, state):
+        return super().terms(replace(state, passive=()))
+
+
 class TrustsDumpThreads(Rules):
     def until(self, terms, before, after):
         earlier = [one._replace(confirmed_bytes=-1) for one in before.receivers]
@@ -96,10 +106,22 @@ def clusters() -> Iterator[ClusterState]:
         for size in range(2, data + 1):
             for acks in range(1, size):
                 yield a_state(members=members, sync_set=tuple(m.name for m in members[:size]), required_acks=acks)
+    yield from map(with_region, (a_state(), a_state(data=4, required_acks=1)))
+    for data, near in ((3, ("db2",)), (4, ("db2",)), (5, ("db2",)), (5, ("db2", "db3"))):
+        yield from (a_state(data=data, passive=near, required_acks=acks) for acks in range(1, data - len(near)))
+
+
+def with_region(state: ClusterState) -> ClusterState:
+    """Add two witnesses, and three members that do not vote."""
+    more = [a_member(f"w{i}", role=MemberRole.WITNESS) for i in range(2)]
+    more += [replace(a_member(f"r{i}", role=MemberRole.ASYNC), vote=False) for i in range(3)]
+    return replace(state, members=state.members | {member.name: member for member in more})
 
 
 def look(state, at, receiving, *, outsiders=0, extra_acks=0) -> Look:
-    """Every replica has a dump thread. Only those in `receiving` confirm bytes."""
+    """Every replica has a dump thread. Only those in `receiving` confirm bytes.
+
+    Even passive ones ask for semi-sync, which is the worst case."""
     members = [
         Receiver(name, name in state.sync_set, name.encode(), int(100 * at) if name in receiving else 0)
         for name, member in state.members.items()
@@ -112,8 +134,9 @@ def look(state, at, receiving, *, outsiders=0, extra_acks=0) -> Look:
 
 def missed(state) -> Iterator[ClusterState]:
     """Yield what the log may have decided without the primary, each time followed by a failover."""
-    for sync_set, acks in itertools.product({state.sync_set, state.data_members}, range(state.required_acks + 1)):
-        later = replace(state, sync_set=sync_set, required_acks=acks, source_acks=acks)
+    sync_sets, numbers = {state.sync_set, state.data_members}, range(state.required_acks + 1)
+    for sync_set, passive, acks in itertools.product(sync_sets, subsets(state.passive), numbers):
+        later = replace(state, sync_set=sync_set, passive=passive, required_acks=acks, source_acks=acks)
         later = later if acks else replace(later, settings=ASYNC)
         yield apply(later, BeginFailover(based_on=later.version, cause=Cause.HOST_SILENT), 1)[0]
 
@@ -128,12 +151,13 @@ def violations(rules: Rules) -> Iterator[str]:
     for state in clusters():
         terms = rules.terms(state)
         replicas = [name for name, member in state.members.items() if member.mysql and name != "db1"]
+        voters = {name for name, member in state.members.items() if member.vote}
         for receiving, outsiders, extra in itertools.product(subsets(replicas), (0, 1), (0, 1)):
             looks = (look(state, at, receiving, outsiders=outsiders, extra_acks=extra) for at in (1, 2))
             if rules.until(terms, *looks) is None:
                 continue
             yield "outsider" if outsiders > extra else ""
-            yield "forced" if 2 * (len(receiving) + 1) <= len(state.members) else ""
+            yield "forced" if 2 * len(voters & {"db1", *receiving}) <= len(voters) else ""
             for later in missed(state) if not extra else ():
                 stopped = [fenced(later, name) for name in later.sync_set if name not in ("db1", *receiving)]
                 view = a_view(later, reports=stopped, missing=("db1", *receiving))
@@ -172,6 +196,8 @@ def test_nobody_else_is_promoted_while_the_failsafe_holds() -> None:
         (OneOfTheSyncSetTooFew, "promoted"),
         (OneDataMemberTooFew, "promoted"),
         (OneMemberTooFew, "forced"),
+        (CountsNonVoters, "forced"),
+        (CountsPassive, "promoted"),
         (TrustsDumpThreads, "promoted"),
         (OverlooksOutsiders, "outsider"),
         (PromotesAtOnce, "overlap"),
@@ -181,9 +207,9 @@ def test_a_broken_rule_is_noticed(rules: type[Rules], check: str) -> None:
     assert check in violations(rules())
 
 
-@pytest.mark.parametrize("state", [a_state(), a_state(data=5), a_state(sync_set=("db1", "db2"))])
+@pytest.mark.parametrize("state", [a_state(), a_state(data=5), a_state(sync_set=("db1", "db2")), a_state(data=4, passive=("db2",), required_acks=1), with_region(a_state())])
 def test_it_holds_with_a_bare_majority(state: ClusterState) -> None:
-    receiving = state.data_members[1 : len(state.members) // 2 + 1]
+    receiving = state.data_members[1 : len(state.voting_members) // 2 + 1]
     until = permitted_until(Rules().terms(state), look(state, 1, receiving), look(state, 2, receiving))
     assert until == 1 + state.settings.lease_ttl, "it counts from the earlier look"
 

@@ -131,6 +131,27 @@ def turned_on_without_a_far_replica(world: ZoneWorld) -> Iterator[None]:
     yield from writes_go_on(world)
 
 
+def turned_off_as_the_zone_is_lost(world: ZoneWorld) -> Iterator[None]:
+    """The last report of db2 is still fresh. If it may acknowledge before k has risen, no failover can follow."""
+    yield from arranged(world)
+    world.leader = "db5"
+    world.commit(setting(world.state, durability="majority", durability_policy="available"))
+    yield from _lose(world, "a", "power")
+    yield from writes_go_on(world)
+
+
+def zone_fails_host_by_host(world: ZoneWorld) -> Iterator[None]:
+    """db2 takes over with writes that nobody has acknowledged, and is lost before the other zone has them."""
+    yield from arranged(world)
+    world.receive_rate |= {"db3": 0.0, "db4": 0.0}
+    yield from ticks(12)
+    world.cut_power("db1")
+    yield from until(world, lambda: world.state.primary not in ("", "db1"))
+    yield from ticks(8)
+    world.cut_power("db2")
+    yield from until(world, lambda: world.state.primary in ("db3", "db4"))
+
+
 def members_move(world: ZoneWorld) -> Iterator[None]:
     yield from arranged(world)
     for member, zone in (("db2", "c"), ("db3", "a"), ("db1", "b")):
@@ -191,6 +212,8 @@ SCRIPTS = (
     switchovers,
     turned_off_and_on,
     turned_on_without_a_far_replica,
+    turned_off_as_the_zone_is_lost,
+    zone_fails_host_by_host,
     members_move,
     far_replica_is_lost,
     passive_replica_is_fenced_last,
