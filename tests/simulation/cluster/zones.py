@@ -15,6 +15,7 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ZONES_VERSION, ClusterState, MemberRole, Phase, Settings
 from raftctl.cluster.zones import by_zone, commits_leave_zone, why_no_second_copy
 from raftctl.planner.plans import Verdict
@@ -99,6 +100,10 @@ class ZoneWorld(World):
 
     def faults(self) -> Faults:
         return ZoneFaults(self)
+
+    def observe(self, mysqld: Mysqld) -> MySQLObservation:
+        """A server that has not crashed is old. The leader then takes all that it has as committed (rule R16)."""
+        return replace(super().observe(mysqld), uptime_seconds=3600 if mysqld.starts == 1 else 0)
 
     # --- zones and the network ------------------------------------------------------------------------
 
