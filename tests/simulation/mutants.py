@@ -1,4 +1,4 @@
-"""Break each rule of Raft, and rules R15 to R19, on purpose: the simulation or a test must notice.
+"""Break each rule of Raft, and rules R15 to R20, on purpose: the simulation or a test must notice.
 
 `python -m tests.simulation.mutants [NAME...]` copies the package, breaks one rule at a time and prints who noticed: the
 first test that fails, or else the first seed of RAFT_SEEDS (a range). For the mutants in NAME, it always tries both.
@@ -27,7 +27,7 @@ class Mutant:
     module: str  # in raftctl
     old: str
     new: str
-    tests: str = ""  # for a rule outside Raft: the file that must notice
+    tests: str = ""  # for a rule outside Raft: the file or test that must notice
 
 
 MUTANTS = [
@@ -403,6 +403,80 @@ MUTANTS += [
         "R19: expire the base of the oldest promise", CATALOG, "base.at >= anchor.at", "base.at > anchor.at", RESTORES
     ),
     Mutant("R19: expire what a history inherits", CATALOG, "yield inherited.base", "pass", RESTORES),
+]
+SYNC_SET, FAILOVER = "planner/semi_sync/sync_set.py", "planner/semi_sync/failover.py"
+ZONE_MODEL = "tests/simulation/test_zone_model.py"
+SCRIPT = ZONE_MODEL + "::test_a_change_or_a_fault_leaves_no_gap[{}-available]"
+START = ZONE_MODEL + "::test_no_interleaving_breaks_a_rule_in_zones[zones, {}-short]"
+ZONE_LOSS = ZONE_MODEL + "::test_the_loss_of_any_zone_does_what_explain_says[2+2+witness-power-available]"
+MUTANTS += [
+    Mutant("R20: let a near replica acknowledge", SYNC_SET, "passive=is_near", "passive=False", ZONE_LOSS),
+    Mutant("R20: ask passive replicas", "cluster/state.py", "len(self.passive) - self.req", "self.req", ZONE_LOSS),
+    Mutant("R20: go on without any replica", SYNC_SET, " if is_alone else", " if False else", ZONE_LOSS),
+    Mutant(
+        "R20: claim two zones too early",
+        "cluster/zones.py",
+        "< state.required_acks",
+        "<= state.required_acks",
+        START.format("db2 becomes passive"),
+    ),
+    Mutant("R20: lower k to what one zone gives", SYNC_SET, "near + 1", "near", START.format("turned on without b")),
+    Mutant(
+        "R20: fall back beside a far replica that works",
+        SYNC_SET,
+        "all(_leaves(",
+        "any(_leaves(",
+        SCRIPT.format("far_replica_is_lost"),
+    ),
+    Mutant(
+        "R20: activate before k has risen",
+        SYNC_SET,
+        "if is_rising and",
+        "if False and",
+        SCRIPT.format("turned_off_and_on"),
+    ),
+    Mutant(
+        "R20: leave a replica passive that has moved",
+        SYNC_SET,
+        '"it is outside the primary\'s zone"',
+        '""',
+        SCRIPT.format("members_move"),
+    ),
+    Mutant(
+        "R20: admit a replica that is becoming passive",
+        SYNC_SET,
+        " and _far(state, view):",
+        " and False:",
+        SCRIPT.format("far_replicas_stall_during_a_lockout"),
+    ),
+    Mutant(
+        "R20: do not wait for the other zone",
+        FAILOVER,
+        "is_better or is_zoned(state)",
+        "is_better",
+        SCRIPT.format("far_replicas_are_fenced_last"),
+    ),
+    Mutant(
+        "R20: wait for a passive replica that is ahead",
+        FAILOVER,
+        "(poor, ahead, ())",
+        "((),)",
+        SCRIPT.format("passive_replica_is_ahead_and_dies"),
+    ),
+    Mutant(
+        "R20: require what only a passive replica had",
+        FAILOVER,
+        "holds &= _testified(state, pool)",
+        "pass",
+        SCRIPT.format("zone_fails_host_by_host"),
+    ),
+    Mutant(
+        "R20: take a passive replica's tail as committed",
+        REPORTS,
+        " and not has_tail",
+        "",
+        SCRIPT.format("zone_fails_host_by_host"),
+    ),
 ]
 POWER_CUT = (
     "tests/integration/raft/test_raft_power_cut.py"  # only as root; no other test notices a log that is not synced

@@ -207,7 +207,16 @@ def test_a_broken_rule_is_noticed(rules: type[Rules], check: str) -> None:
     assert check in violations(rules())
 
 
-@pytest.mark.parametrize("state", [a_state(), a_state(data=5), a_state(sync_set=("db1", "db2")), a_state(data=4, passive=("db2",), required_acks=1), with_region(a_state())])
+@pytest.mark.parametrize(
+    "state",
+    [
+        a_state(),
+        a_state(data=5),
+        a_state(sync_set=("db1", "db2")),
+        a_state(data=4, passive=("db2",), required_acks=1),
+        with_region(a_state()),
+    ],
+)
 def test_it_holds_with_a_bare_majority(state: ClusterState) -> None:
     receiving = state.data_members[1 : len(state.voting_members) // 2 + 1]
     until = permitted_until(Rules().terms(state), look(state, 1, receiving), look(state, 2, receiving))

@@ -73,7 +73,7 @@ def test_no_seed_breaks_a_rule_in_zones(seeds: range) -> None:
     assert sum(len(run(seed).acknowledged) for seed in seeds) >= 5 * len(seeds)
 
 
-@pytest.mark.parametrize("depth", [DEPTH - 2, long(DEPTH)])
+@pytest.mark.parametrize("depth", [pytest.param(DEPTH - 2, id="short"), long(DEPTH, "deep")])
 @pytest.mark.parametrize("start", STARTS)
 def test_no_interleaving_breaks_a_rule_in_zones(start: str, depth: int) -> None:
     explored = explore(STARTS[start], depth=depth, states_max=10_000_000)

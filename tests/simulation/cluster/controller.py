@@ -160,7 +160,7 @@ class Controller:
         self._world.outsiders.looked(self, actions)
         if self.mysqld.writable and self.state.primary == self.name and now >= self.lease_until:
             actions = [do.Fence("the lease is over")]
-        self._send()
+        self.send()
         self.task = Task(actions, self.state.version, self.state.epoch, self.mysqld.starts)
 
     def circumstances(self) -> Circumstances:
@@ -182,7 +182,7 @@ class Controller:
                 self.mysqld.kill()
         probe = ProbeResult(self.mysqld.starts, state=state)
         self.memory.observed(self.state, probe, self.circumstances(), self._world.now)
-        self._send()
+        self.send()
 
     def _act(self, task: Task) -> None:
         action = task.actions.pop(0)
@@ -228,7 +228,7 @@ class Controller:
 
     # --- reports --------------------------------------------------------------------------------------
 
-    def _send(self) -> None:
+    def send(self) -> None:
         self.seq += 1
         self._world.broadcast(msgspec.structs.replace(self.memory.report, seq=self.seq))
 

@@ -73,6 +73,7 @@ def zone_is_lost(zone: str, how: str) -> Script:
             raise Violation("false-claim", f"`explain` contradicts {survives=} for zone {zone}")
         yield from _lose(world, zone, how)
         yield from writes_go_on(world) if survives else ticks(40)
+        assert world.state.required_acks or len(world.mysqlds) == 2, "a replica is left, so commits wait for it"
 
     return script
 
@@ -152,6 +153,15 @@ def zone_fails_host_by_host(world: ZoneWorld) -> Iterator[None]:
     yield from until(world, lambda: world.state.primary in ("db3", "db4"))
 
 
+def far_replicas_stall_during_a_lockout(world: ZoneWorld) -> Iterator[None]:
+    """db2 is well, and cannot leave S yet. If it were admitted again, it might never become passive."""
+    yield from until(world, lambda: "db2" in world.state.locked)
+    world.receive_rate |= {"db3": 0.0, "db4": 0.0}
+    world.mysqlds["db1"].flush_pending_acks(0)
+    yield from ticks(16)
+    assert "db2" in set(world.state.locked) & set(world.state.sync_set)
+
+
 def members_move(world: ZoneWorld) -> Iterator[None]:
     yield from arranged(world)
     for member, zone in (("db2", "c"), ("db3", "a"), ("db1", "b")):
@@ -214,6 +224,7 @@ SCRIPTS = (
     turned_on_without_a_far_replica,
     turned_off_as_the_zone_is_lost,
     zone_fails_host_by_host,
+    far_replicas_stall_during_a_lockout,
     members_move,
     far_replica_is_lost,
     passive_replica_is_fenced_last,

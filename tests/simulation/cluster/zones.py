@@ -131,6 +131,8 @@ class ZoneWorld(World):
         return (b, a) not in self.dropped and self.passes(a, b)
 
     def _work_of_controller(self, controller: Controller) -> None:
+        if controller.running and controller.task and controller.task.actions:
+            controller.send()  # a busy controller reports too. A short silence can cost a passive replica its place
         if controller.name not in self.stale and self.passes(self.leader, controller.name):
             super()._work_of_controller(controller)
         elif controller.running:
@@ -139,7 +141,8 @@ class ZoneWorld(World):
     # --- checkers -------------------------------------------------------------------------------------
 
     def decide(self, leader: Controller) -> Verdict:
-        verdict = super().decide(leader)
+        # No failover is hasty while a zone is cut off, although the replicas in it still hear the primary.
+        verdict = self.rules.decide(leader.state, leader.view()) if self.dropped else super().decide(leader)
         if verdict.command is not None:
             check_kept(leader.state, self.rules.apply(leader.state, verdict.command, len(self.log) + 1), leader.view())
         return verdict
