@@ -159,7 +159,8 @@ def far_replicas_stall_during_a_lockout(world: ZoneWorld) -> Iterator[None]:
     world.receive_rate |= {"db3": 0.0, "db4": 0.0}
     world.mysqlds["db1"].flush_pending_acks(0)
     yield from ticks(16)
-    assert "db2" in set(world.state.locked) & set(world.state.sync_set)
+    assert "db2" in world.state.sync_set
+    assert not any(isinstance(command, c.Admit) for command in world.log)
 
 
 def members_move(world: ZoneWorld) -> Iterator[None]:
