@@ -190,7 +190,7 @@ class CloneWatch:
     def completed(self) -> None:
         """Delete the file that marks the CLONE as incomplete. Raises OSError."""
         clone_mark.remove(self._directory)
-        self._attempts, self.not_before = 0, 0.0
+        self._mark, self._attempts, self.not_before = None, 0, 0.0
 
     def is_futile(self, primary: str, progress: CloneProgress | None, now: float) -> str:
         """Return why the running CLONE should be ended, "" if it should continue."""
