@@ -219,7 +219,7 @@ def metrics_page() -> str:
         expiries={"controller": 0},
         failovers=metrics.Failovers(last=Failover(0, "db1", 1.0)),
         status=msgspec.structs.replace(
-            build_status(members={"db1": Member("db1", MemberRole.DATA, "", "")}, answers={}),
+            build_status(members={"db1": Member("db1", MemberRole.DATA, "", "", zone="a")}, answers={}),
             backup=BackupRow(last_backup="2030-01-02T00:00:00Z", restorable_from="2030-01-01T00:00:00Z"),
         ),
     )
