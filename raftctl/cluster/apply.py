@@ -172,7 +172,8 @@ def _with_forced_roles(state: ClusterState, command: c.ForceMembers) -> ClusterS
 
     A lost data member may still acknowledge to a surviving one, or take that one's new group for its own. Only a data
     member's account is locked (rule R6). So if one survives, the lost ones retire as usual, once they are back."""
-    state = membership.cancel_retirement(state, (*command.survivors, *state.voting_members))
+    staying = [m for m in state.retiring if m in command.survivors or state.members[m].vote]
+    state = membership.cancel_retirement(state, staying)
     data = set(state.data_members)
     retiring = {*state.retiring, *(data & set(command.demoted) if data & set(command.survivors) else ())}
     members = state.members | {m: swapped(state.members[m], vote=True) for m in (command.target, *command.promoted)}

@@ -534,18 +534,14 @@ def continue_without(state: ClusterState, view: ClusterView, missing: Collection
 
     Return "" if that advice would be wrong or too early. That is so in three cases: the leader has just started,
     one of these members has a running mysqld, or no other data member reports to the leader."""
-    survivors = [m for m in _with_votes(state) if m not in missing and view.report(state, m)]
+    survivors = [m for m in state.voting_members if m not in missing and view.report(state, m)]
     is_new = view.listening_seconds < state.settings.silence_deadline
     if is_new or not {*survivors} & {*state.data_members} or any(view.up(state, m) for m in missing):
         return ""
     return f". If a missing host is permanently lost, run `raftctl force-members {' '.join(survivors)}`"
 
 
-def _with_votes(state: ClusterState) -> list[str]:
-    return sorted(name for name, member in state.members.items() if should_vote(member))
-
-
 def choose_data(state: ClusterState) -> str:
     """Return a hint for an error message: the user must choose which member's data to keep."""
-    command = f"raftctl force-members {' '.join(_with_votes(state))} --to NAME"
+    command = f"raftctl force-members {' '.join(state.voting_members)} --to NAME"
     return f". Choose the member whose data you want to keep: `{command}`"

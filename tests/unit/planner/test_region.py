@@ -89,7 +89,7 @@ def test_a_surviving_witness_keeps_its_vote():
 
 def test_beside_a_surviving_data_member_the_lost_ones_stay_locked_out():
     after = forced(judged("db3", *FAR))
-    assert after.voting_members == after.lasting_data_members == ("db3", *FAR)
+    assert tuple(m for m, one in after.members.items() if one.vote) == after.lasting_data_members == ("db3", *FAR)
     assert (after.primary, after.retiring, after.locked) == ("db3", ("db1", "db2"), ("db1", "db2", *FAR))
     again = ForceMembers(incarnation=3, survivors=("db3",), learners=(), target="db3", certificate=gtids(100))
     assert apply(after, again, 2)[0].members == after.members
