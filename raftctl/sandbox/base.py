@@ -132,7 +132,7 @@ class AnySandbox(abc.ABC):
         """Add a host to the sandbox and its inventory, start it, and return its name.
 
         The host runs a mysqld unless it is a witness. The host is not a member of the cluster yet."""
-        extended = layouts.extend(self.layout, witness=witness, vote=vote, zone=zone)
+        extended = layouts.extend(self.layout, witness=witness, vote=vote, zone=zone.strip())
         parse_inventory(layouts.inventory(self.directory, extended).encode(), self.inventory)  # refuses a wrong zone
         self.layout = extended
         layouts.save(self.directory, self.layout)

@@ -135,7 +135,11 @@ class ContainerSandbox(AnySandbox):
         for sender, receiver in sorted(directions):
             command = shlex.join(["ip", *drop_arguments(self.layout.member(receiver).address)])
             commands.setdefault(sender, []).append(command)
-        on_all(lambda sender: self.host(sender).run(["sh", "-c", " && ".join(commands[sender])]), [*commands])
+
+        def cut(sender: str) -> None:
+            self.host(sender).run(["sh", "-c", " && ".join(commands[sender])])
+
+        on_all(cut, list(commands))
 
     def heal(self) -> None:
         for host in map(self.host, self.layout.names):

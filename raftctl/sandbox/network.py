@@ -154,7 +154,12 @@ class NamespaceNetwork:
 
     def drop(self, directions: Iterable[tuple[str, str]]) -> None:
         """Drop all packets for each (sender, receiver) pair, all at once. Earlier pairs stay blocked."""
-        on_all(lambda pair: _ip("-n", self.namespace(pair[0]), *drop_arguments(self.address(pair[1]))), [*directions])
+
+        def cut(direction: tuple[str, str]) -> None:
+            sender, receiver = direction
+            _ip("-n", self.namespace(sender), *drop_arguments(self.address(receiver)))
+
+        on_all(cut, sorted(directions))
 
     def heal(self) -> None:
         """Stop dropping packets. TCP connections continue with their next retransmission."""

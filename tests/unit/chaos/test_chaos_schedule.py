@@ -20,7 +20,9 @@ def test_a_seed_has_one_schedule() -> None:
 
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
-    plans = itertools.islice(schedule(1, power_cuts=True, vip=True, backups=True, zones=True, zone_durability=True), 2000)
+    plans = itertools.islice(
+        schedule(1, power_cuts=True, vip=True, backups=True, zones=True, zone_durability=True), 2000
+    )
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind) == set(DEEDS)
 
 
