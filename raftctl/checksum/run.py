@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from raftctl.backoff import Backoff
 from raftctl.checksum.members import Disturbed, Limits, Members, OutOfTime, Roles
 from raftctl.checksum.report import Gap, Reason, Report, Result, cure
@@ -46,7 +48,9 @@ def compare_cluster(
         endpoint = admin_endpoint(inventory.host(name), inventory.admin, password)
         return log_in(dataclasses.replace(endpoint, program=PROGRAM))
 
-    return compare(Members(names, log_in_at, lambda: roles(cluster.status()), limits), patterns, progress, skipped)
+    report = compare(Members(names, log_in_at, lambda: roles(cluster.status()), limits), patterns, progress, skipped)
+    caution = "add --from-primary to each rebuild, or it may copy a replica of the same zone that differs too"
+    return replace(report, cure=(*report.cure, caution)) if report.cure and now.zones else report
 
 
 def roles(now: ClusterStatus) -> Roles:

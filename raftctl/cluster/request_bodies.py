@@ -54,9 +54,10 @@ class RemoveRequest(_Body, frozen=True):
 
 
 class RebuildRequest(_Body, frozen=True):
-    """POST /v1/members/rebuild."""
+    """POST /v1/members/rebuild. `from_primary`: do not copy a replica of the member's zone."""
 
     name: str
+    from_primary: bool = False
 
 
 class RejoinRequest(_Body, frozen=True):

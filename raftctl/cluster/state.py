@@ -93,6 +93,10 @@ class Member(msgspec.Struct, frozen=True):
     vote: bool = True
 
     @property
+    def should_vote(self) -> bool:
+        return self.vote or self.role is MemberRole.DATA
+
+    @property
     def needs_version(self) -> int:
         return FIRST_CLUSTER_VERSION if self.vote else ZONES_VERSION
 
@@ -298,7 +302,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     @property
     def voting_members(self) -> tuple[str, ...]:
         """The members that should vote, sorted. Raft's configuration follows one step at a time."""
-        return tuple(sorted(m.name for m in self.members.values() if m.vote or m.role is MemberRole.DATA))
+        return tuple(sorted(m.name for m in self.members.values() if m.should_vote))
 
     @property
     def acknowledgers(self) -> tuple[str, ...]:

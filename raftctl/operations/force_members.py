@@ -42,7 +42,8 @@ from raftctl.mysql.observe.running_facts import with_replication_options
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import clear_delay, stop_receiving
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForcePlan, ForceReason, SurvivorProbe, judge_again
+from raftctl.planner.forced import ForcePlan, ForceReason, judge_again
+from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.runner.lock import FORCE_FILE, lock_this_machine
 from raftctl.runner.steps import Progress
 from raftctl.waiting import POLL_SECONDS, Deadline

@@ -81,7 +81,8 @@ def base_member(state: ClusterState, reports: Reports) -> str:
             return name
     candidates = _with_backups(base_candidates(state, reports), reports)
     failed_at = {name: told.base.ended_at if told.base.error else -1.0 for name, told in candidates.items()}
-    return min(failed_at, key=failed_at.__getitem__, default="")
+    donors = {name for name in candidates if (seen := reports[name].observation) and seen.donates}
+    return min(failed_at, key=lambda name: (name in donors, failed_at[name]), default="")
 
 
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:

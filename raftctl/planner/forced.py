@@ -14,12 +14,12 @@ from typing import Final, Protocol
 
 import msgspec
 
-from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState
+from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
-from raftctl.planner.layout import should_vote
 from raftctl.planner.region import GROUP_MEMBERS_MAX, Swap, plan_swap
+from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.planner.view import ClusterView
 
 
@@ -40,65 +40,6 @@ class ForceRefusal(msgspec.Struct, frozen=True):
     reason: ForceReason
     text: str
     member: str = ""
-
-
-class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
-    """How a member answered over the API, MySQL and SSH. An empty error means success."""
-
-    facts: MemberFacts | None = None  # what the member's controller answered over the API
-    facts_error: str = ""
-    mysql: MySQLObservation | None = None  # what the member's mysqld answered
-    mysql_answers: bool = False  # true also if mysqld refuses the login
-    mysql_error: str = ""
-    host_error: str = ""  # why the SSH connection failed
-
-    @property
-    def is_half_copied(self) -> bool:
-        """Whether an unfinished CLONE left this member without usable data."""
-        told = self.facts.report.mysql if self.facts else None
-        return told is not None and (told.incomplete or told.state is MySQLState.REBUILDING)
-
-    @property
-    def damage(self) -> str:
-        """InnoDB's message about damaged data, "" if there is none."""
-        return self.facts.report.damage if self.facts else ""
-
-    @property
-    def unfit(self) -> str:
-        """Why this member may lack rows although it has their GTIDs, or could not take over. "" if it is fit."""
-        if self.facts is None or self.votes:
-            return self.facts.report.unfit if self.facts else ""
-        if self.facts.state.engine.traits.vets_members and self.mysql and self.mysql.by_hand.filters:
-            return f"it has {', '.join(self.mysql.by_hand.filters)}, which a member of a group must not have"
-        return self.facts.report.unfit or self.facts.report.fitness.unfit_as_data
-
-    @property
-    def votes(self) -> bool:
-        """Whether its controller answers, and its own log gives it a vote."""
-        own = self.facts.state.members.get(self.facts.node) if self.facts else None
-        return own is not None and should_vote(own)
-
-    @property
-    def delay_seconds(self) -> int:
-        """The SOURCE_DELAY of a member that does not vote."""
-        return self.mysql.by_hand.delay_seconds if self.mysql and not self.votes else 0
-
-    @property
-    def forgot(self) -> bool:
-        """Whether this member may have lost writes that it acknowledged from memory (rule R13)."""
-        return self.facts is not None and self.facts.report.forgot
-
-    @property
-    def is_up(self) -> bool:
-        """Whether the controller, SSH and mysqld (if the member has one) all answered."""
-        is_witness = self.facts is not None and self.facts.report.mysql is None
-        return self.facts is not None and not self.host_error and (is_witness or self.mysql is not None)
-
-    @property
-    def answers(self) -> tuple[str, ...]:
-        """Which of "API", "MySQL" and "SSH" answered on this member."""
-        ways = {"API": self.facts is not None, "MySQL": self.mysql_answers, "SSH": not self.host_error}
-        return tuple(way for way, answered in ways.items() if answered)
 
 
 class ForcePlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -163,7 +104,7 @@ class _Survey:
         states = (facts.state for facts in self.answers.values())
         self.state = max(states, key=lambda state: (state.incarnation, state.version), default=ClusterState())
         self.members = {**members, **self.state.members}
-        self.non_voters = {m for m, member in self.members.items() if not should_vote(member)}
+        self.non_voters = {m for m, member in self.members.items() if not member.should_vote}
         self.readers = {m for m in self.non_voters - set(survivors) if _only_follows(self.state, probes.get(m))}
         self.excluded = tuple(sorted(set(self.members) - set(survivors) - self.readers))
         self.fence = tuple(m for m in self.excluded if m in probes and probes[m].answers)
@@ -202,7 +143,8 @@ def judge_again(
 
     The caller must probe the excluded hosts again, directly. The surviving controllers are stopped and cannot help."""
     silent = [m for m in plan.excluded if m in members and m not in plan.fence]
-    return list(_excluded_that_answer(rules, members, probes, plan.survivors, silent, may_fence=False))
+    listeners = (*plan.survivors, *plan.readers)
+    return list(_excluded_that_answer(rules, members, probes, listeners, silent, may_fence=False))
 
 
 def _accepts_writes(state: ClusterState, name: str, seen: MySQLObservation | None) -> bool:
@@ -219,6 +161,8 @@ def _only_follows(state: ClusterState, found: SurvivorProbe | None) -> bool:
     """Whether nothing shows that a member without a vote in `state` has got one since, or follows a second cluster."""
     if found is None:
         return True
+    if found.mysql_answers and found.facts is None and found.mysql is None:
+        return False  # it runs, and nobody can tell as what
     own = found.facts.state if found.facts else state
     is_rival = own.incarnation >= state.incarnation and own.branch != state.branch
     return not (found.votes or is_rival or (found.mysql and found.mysql.accepts_writes))
@@ -263,7 +207,7 @@ def _is_needed(survey: _Survey) -> Iterable[ForceRefusal]:
     reports = {m: report for m in survey.held if (report := _current_report(survey.probes[m]))}
     works = survey.serving or survey.rules.continues_by_itself(survey.state, reports)
     keeps_primary = set(survey.serving) <= set(survey.survivors)
-    if not works or (keeps_primary and _has_rival(survey)):
+    if not works or (keeps_primary and _has_rival(survey)) or _old_region_runs(survey):
         return
     voters, members = set(survey.voters), survey.members.keys() - survey.non_voters
     answering = set(survey.answers)
@@ -291,6 +235,12 @@ def _has_rival(survey: _Survey) -> bool:
     Both clusters may accept writes. The operator must be allowed to end this, even if this cluster has a majority."""
     others = [found.facts.state for m in survey.excluded if (found := survey.probes.get(m)) and found.facts]
     return any(one.incarnation >= survey.state.incarnation and one.branch != survey.state.branch for one in others)
+
+
+def _old_region_runs(survey: _Survey) -> bool:
+    """Whether a member that has lost its vote to a promoted region has not heard of that. `--fence` must stop it."""
+    told = (survey.probes[m].facts for m in survey.fence if m in survey.non_voters)
+    return any(facts and facts.state.incarnation < survey.state.incarnation for facts in told)
 
 
 def _survivors_answer(survey: _Survey) -> Iterable[ForceRefusal]:
@@ -337,8 +287,9 @@ def _survivors_are_members(survey: _Survey) -> Iterable[ForceRefusal]:
 
 
 def _excluded_are_gone(survey: _Survey) -> Iterable[ForceRefusal]:
+    listeners = (*survey.survivors, *survey.readers)
     return _excluded_that_answer(
-        survey.rules, survey.members, survey.probes, survey.survivors, survey.excluded, may_fence=survey.may_fence
+        survey.rules, survey.members, survey.probes, listeners, survey.excluded, may_fence=survey.may_fence
     )
 
 
@@ -346,7 +297,7 @@ def _excluded_that_answer(
     rules: ForceRules,
     members: Mapping[str, Member],
     probes: Mapping[str, SurvivorProbe],
-    survivors: Collection[str],
+    listeners: Collection[str],
     excluded: Collection[str],
     *,
     may_fence: bool,
@@ -360,10 +311,10 @@ def _excluded_that_answer(
             continue
         if found.answers:
             continue  # the member is fenced before the survivors continue
-        for survivor in sorted(survivors):
-            if why := _hears(rules, probes[survivor], members[name]):
+        for listener in sorted(probes.keys() & listeners):
+            if why := _hears(rules, probes[listener], members[name]):
                 yield ForceRefusal(
-                    ForceReason.EXCLUDED_ANSWERS, f"this command cannot reach {name}, but {survivor} {why}", name
+                    ForceReason.EXCLUDED_ANSWERS, f"this command cannot reach {name}, but {listener} {why}", name
                 )
 
 
@@ -492,6 +443,8 @@ def _losses(survey: _Survey, lost: GTIDSet) -> Iterable[str]:
     for name, found in survey.probes.items():
         if name in survey.readers and found.mysql and (alone := found.mysql.holds - held[target]):
             yield f"{name} has {alone.count()} transactions that {target} lacks. To keep them, name {name} too"
+    if silent := ", ".join(m for m, found in survey.probes.items() if m in survey.readers and not found.answers):
+        yield f"no answer from {silent}. Make sure that no primary runs there: its writes would never be merged"
     if delay := survey.probes[target].delay_seconds:
         yield f"{target} loses its delay of {delay} s. Writes wait until it has applied all that it has received"
     yield _about_acknowledged_writes(survey)

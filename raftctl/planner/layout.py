@@ -27,14 +27,9 @@ def _layout(state: ClusterState, name: str = "", then: Member | None = None) -> 
 # --- votes ------------------------------------------------------------------------------------------
 
 
-def should_vote(member: Member) -> bool:
-    """A data member that is to lose its vote keeps it until it has the role `async`."""
-    return member.vote or member.role is MemberRole.DATA
-
-
 def take_vote(state: ClusterState, view: ClusterView) -> Reshape | list[Refusal] | None:
     """Make a voter that should not vote a learner. Silent ones go first: the rest then needs fewer answers."""
-    due = [m for m in view.voters if m in state.members and not should_vote(state.members[m])]
+    due = [m for m in view.voters if m in state.members and not state.members[m].should_vote]
     if not due or len(view.voters) == 1:
         return None
     name = min(due, key=lambda m: view.report(state, m) is not None)

@@ -199,7 +199,7 @@ class Membership:
         return refusal or self.refuse_removal(state, view, name)
 
     def request_rebuild(
-        self, state: ClusterState, view: ClusterView, name: str, *, by: str
+        self, state: ClusterState, view: ClusterView, name: str, *, by: str, from_primary: bool = False
     ) -> BeginRebuild | Record | list[Refusal]:
         """Replace a member's data with a CLONE of the primary's. A new primary may be waiting for just that."""
         if refusal := (not_now if state.is_short_of_replicas() else not_steady)(state) or unknown_member(state, name):
@@ -224,7 +224,8 @@ class Membership:
         if report.mysql.observation is None:
             return [Refusal(Reason.NOT_REPORTING, f"{name}'s controller has not read the state of mysqld yet", name)]
         uuid = report.mysql.observation.server_uuid
-        return BeginRebuild(based_on=state.version, member=name, server_uuid=uuid, why=f"requested by {by}", by=by)
+        why = f"requested by {by}" + (donors.FROM_PRIMARY if from_primary else "")
+        return BeginRebuild(based_on=state.version, member=name, server_uuid=uuid, why=why, by=by)
 
     def request_rejoin(
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
@@ -261,7 +262,8 @@ class Membership:
                 return self._steps_of_leaving(state, name)
             case BeginRebuild(member=name) | Record(member=name):
                 leaves = (f"{name} leaves {self.circle}",) if name in state.sync_set else ()
-                source = f"{state.primary}'s{_or_nearer(state, state.members[name])}"
+                nearer = "" if decided.why.endswith(donors.FROM_PRIMARY) else _or_nearer(state, state.members[name])
+                source = f"{state.primary}'s{nearer}"
                 clone = f"{name}'s data are replaced with a CLONE of {source}; rows that only {name} has are lost"
                 is_data = name in state.data_members
                 returns = f"{name} joins {self.circle} again" if is_data else f"{name} follows {state.primary} again"

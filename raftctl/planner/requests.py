@@ -117,8 +117,8 @@ def _member_command(
             return too_old_for(state, view, member) or membership.request_add(state, member, by=by)
         case RemoveRequest(by=by, name=name):
             return membership.request_removal(state, view, name, by=by)
-        case RebuildRequest(by=by, name=name):
-            return membership.request_rebuild(state, view, name, by=by)
+        case RebuildRequest(by=by, name=name, from_primary=from_primary):
+            return membership.request_rebuild(state, view, name, by=by, from_primary=from_primary)
         case RejoinRequest(by=by, name=name):
             return membership.request_rejoin(state, view, name, by=by)
         case SetRequest(by=by, name=name, role=role, zone=zone, priority=priority, vote=vote):

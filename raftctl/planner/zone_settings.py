@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftctl.cluster.durability import default_policy, wanted_acks, why_not_preferable
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.cluster.zones import commits_leave_zone, is_too_near, is_zoned, why_unsuitable
@@ -37,22 +36,10 @@ def turns_zone(state: ClusterState, durability: str) -> bool:
 
 
 def policy_for(state: ClusterState, durability: str) -> str:
-    """Return the policy after a change to `durability`. With `zone`, it follows its default unless it was chosen."""
-    if turns_zone(state, durability) and not _is_policy_chosen(state):
-        return default_policy(durability, _lasting(state))
-    return state.settings.durability_policy
-
-
-def _is_policy_chosen(state: ClusterState) -> bool:
-    """The log does not say who named what. But only a person makes a policy differ from its default, now or before."""
-    durability, policy = state.settings.durability, state.settings.durability_policy
-    pairs = {(durability, policy)}
-    for entry in reversed(state.history):
-        if entry.kind == Event.CHANGE_SETTINGS:  # its details have the form `old -> new`
-            durability = entry.detail.get("durability", durability).partition(" ")[0]
-            policy = entry.detail.get("durability_policy", policy).partition(" ")[0]
-            pairs.add((durability, policy))
-    return any(policy != default_policy(durability, _lasting(state)) for durability, policy in pairs)
+    """Return the policy after a change to `durability`. With `zone`, a default gives way to the new default."""
+    policy, members = state.settings.durability_policy, _lasting(state)
+    follows = turns_zone(state, durability) and policy == default_policy(state.settings.durability, members)
+    return default_policy(durability, members) if follows else policy
 
 
 def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -> str:

@@ -169,18 +169,27 @@ def rejoin(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 
 @app.command()
 @with_options
-def rebuild(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
+def rebuild(
+    options: Options,
+    name: Name,
+    from_primary: Annotated[
+        bool, typer.Option("--from-primary", help="Never copy a replica, whose rows may differ too.")
+    ] = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
     """Replace all data of a member with a copy from the primary.
 
     Use it for damaged data, or if the member has transactions that the primary lacks. raftctl first saves these
-    transactions to a file, if the binary log still has them.
+    transactions to a file, if the binary log still has them. If the primary is in another zone, a replica in the
+    member's own zone gives the copy.
 
     Example: raftctl member rebuild db3
     """
     from raftctl.cluster.request_bodies import RebuildRequest
     from raftctl.operations.newcomer import copy_warnings
 
-    request = _request(options, "rebuild", RebuildRequest(name=name))
+    request = _request(options, "rebuild", RebuildRequest(name=name, from_primary=from_primary))
     name = request.name
     show_findings(copy_warnings(request.cluster.inventory, request.before.primary or ""))
     if not _approved(options, request, f"Replace all data of {name} in", dry_run=dry_run, yes=yes):

@@ -63,10 +63,10 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
                 prefer_again(cluster, options)
         except KeyboardInterrupt:
             interrupted = RaftctlError("interrupted; a restart or switchover that has begun goes on")
-            _add_way_on(interrupted, rolling, options)
+            _add_way_on(interrupted, rolling, options, returns=returns)
             raise interrupted from None
         except RaftctlError as error:
-            _add_way_on(error, rolling, options)
+            _add_way_on(error, rolling, options, returns=returns)
             raise
     seconds, primary = time.monotonic() - began, rolling.primary
     role = "is still the primary" if primary == before else "is now the primary"
@@ -78,10 +78,12 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
     result([text], value, options.output)
 
 
-def _add_way_on(error: RaftctlError, rolling: RollingRestart, options: Options) -> None:
+def _add_way_on(error: RaftctlError, rolling: RollingRestart, options: Options, *, returns: bool) -> None:
     """Add to `error` how far the run has come, and how to continue."""
     error.add_note(f"restarted: {', '.join(rolling.done) or 'none'}; left: {', '.join(rolling.left) or 'none'}")
     then = f"Then continue with `{command_for(rolling.left, options)}`" if rolling.left else "No restart is left to do"
+    if returns:
+        then += ". Afterwards set failover.prefer_zone again, or the primary may stay outside that zone"
     error.hint = f"{error.hint or 'see `raftctl status`'}. {then}"
 
 

@@ -16,7 +16,6 @@ from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.process.tasks import wait_for
-from raftctl.planner.layout import should_vote
 from raftctl.planner.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
 
@@ -68,7 +67,7 @@ class Reporter:
 
     @property
     def _other_voters(self) -> set[str]:
-        return {name for name, member in self.known.members.items() if should_vote(member)} - {self.me}
+        return {name for name, member in self.known.members.items() if member.should_vote} - {self.me}
 
     def _send(self, now: float) -> None:
         report, hears = self.report(next(self._seq)), not self.leader.misses_primary()

@@ -48,7 +48,9 @@ def test_writes_go_on_without_a_zone(stage, has_primary):
         _, near, far = settled(stage)
         lost, left = (near, far) if has_primary else (far, near)
         stage.sandbox.power_off(sorted(lost))
-        status = stage.wait(lambda s: s.primary in left and not any(m.passive for m in s.members), "the other zone goes on alone")
+        status = stage.wait(
+            lambda s: s.primary in left and not any(m.passive for m in s.members), "the other zone goes on alone"
+        )
         assert writer.wait_for(20, WAIT_SECONDS), stage.story()
         assert acknowledging(stage, left - {status.primary}) == left - {status.primary}
         assert [zone.can_be_lost for zone in stage.status().zones if status.primary in zone.members] == [False]

@@ -7,13 +7,17 @@ import pytest
 from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.facts import Fitness, MySQLState, PathFailure, Shared
 from raftctl.cluster.observation import ReplicationOptions
+from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Pause, Settings
 from raftctl.planner.donors import near_donor
 from raftctl.planner.engines import rules_for
 from raftctl.planner.group.settings import member_weight
 from raftctl.planner.reports import ReportBook
+from raftctl.planner.requests import plan_request
 from raftctl.planner.switch_back import is_overruled, renewal, wait_seconds
+from raftctl.planner.zone_layout import healthy_view
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, healthy_group, replace
+from tests.support.builders.planner_builders import applied
 
 PREFERS_A = Settings(failover_prefer_zone="a", failover_cooldown=0.0)
 
@@ -86,6 +90,7 @@ def switches_at(answers, member="", fault=None, during=range(200), **changes):
         ({"member": "db3", "fault": lambda r: replace(r, seq=1), "during": [8]}, 18),
         ({"member": "db3", "fault": down, "during": range(5, 40)}, 50),
         ({"member": "db3", "fault": down}, 100),
+        ({"member": "db3", "fault": lambda r: seen(r, donates=True)}, None),
     ],
 )
 def test_when_the_primary_returns(answers, case, second):
@@ -137,6 +142,13 @@ SOUND = replace(healthy()["db2"].report, fitness=Fitness(shared=Shared("9.7.4", 
 @pytest.mark.parametrize(("zones", "donor"), [("abb", "db2"), ("bbb", ""), ("abc", ""), (("a", "", ""), "")])
 def test_a_replica_is_copied_only_if_it_is_nearer(zones, donor):
     assert near_donor(placed(cluster_state(), zones), "db3", {"db2": SOUND}, gtids(100)) == donor
+
+
+@pytest.mark.parametrize(("from_primary", "donor"), [(False, "db2"), (True, "")])
+def test_a_person_can_ask_for_a_copy_of_the_primary(from_primary, donor):
+    state = placed(cluster_state(), "abb")
+    plan = plan_request(state, healthy_view(state), RebuildRequest(name="db3", from_primary=from_primary))
+    assert near_donor(applied(state, plan.command), "db3", {"db2": SOUND}, gtids(100)) == donor
 
 
 @pytest.mark.parametrize(

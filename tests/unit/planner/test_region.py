@@ -103,6 +103,22 @@ def test_readers_that_are_not_named_neither_block_nor_change():
     assert (forced(plan).members, forced(plan).settings) == (MEMBERS, STATE.settings)
 
 
+def test_a_reader_that_hears_the_old_primary_prevents_the_promotion():
+    reader = alive("db5")
+    hearing = replace(reader, facts=replace(reader.facts, connected=("db1",)))
+    assert judged("db4", db5=hearing) == {(ForceReason.EXCLUDED_ANSWERS, "db1")}
+
+
+def test_a_mysqld_that_nobody_can_ask_may_be_a_promoted_one():
+    assert judged("db3", db4=replace(SILENT, mysql_answers=True)) == {(ForceReason.EXCLUDED_ANSWERS, "db4")}
+
+
+def test_the_old_region_can_be_fenced_after_the_promotion():
+    after = forced(judged(*FAR))
+    probes = dict.fromkeys(MEMBERS, SILENT) | {name: alive(name, state=after) for name in FAR} | {"db1": alive("db1")}
+    assert judge_force(rules_for(STATE.engine), MEMBERS, probes, survivors=FAR, may_fence=True).fence == ("db1",)
+
+
 def test_only_voters_count_for_the_majority():
     assert judged("db2", "db3", "w1") == {(ForceReason.NOT_NEEDED, "")}
     assert judged("db2", "db3", *FAR).target == "db2"
