@@ -29,7 +29,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner import group
-from raftctl.planner.forced import ForcePlan, SurvivorProbe, judge_force
+from raftctl.planner.forced import ForcePlan, judge_force
 from raftctl.planner.group import leader, local, membership_rules
 from raftctl.planner.high_water import Held, HighWater
 from raftctl.planner.local import actions as do
@@ -37,6 +37,7 @@ from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import plan_request
+from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.planner.view import ClusterView, Seen
 from tests.simulation.cluster.mysqld import Violation
 from tests.simulation.exhaustive_model import NAMES, UUIDS, gtids, mask_of

@@ -276,6 +276,8 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
         return ChangeAcks(based_on=state.version, required_acks=lower, source_acks=wanted, why="fewer are wanted")
     if wanted > waits:
         ready = [m for m in replicas if _has_nearly_caught_up(state, view, m)]
+        if not waits:  # its controller must turn semi-sync on next, so it must not be in the middle of a long action
+            ready = [m for m in ready if view.members[m].report.version == state.version]
         if len(ready) < wanted:
             return None
         why = f"{', '.join(ready)} can acknowledge"

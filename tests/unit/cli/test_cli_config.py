@@ -6,7 +6,6 @@ import json
 
 import pytest
 
-from raftctl.cluster.state import HistoryEntry
 from tests.support.builders.member_facts import cluster_state, healthy, replace, with_mysql, with_state
 
 DISK = healthy()
@@ -67,19 +66,17 @@ def test_a_repeated_change_to_disk_looks_at_the_replicas_again(orders, raftctl, 
     assert (said["changed"], said["not_yet_synced"]) == (False, late)
 
 
-def serve_zones(orders, zones="aabbc", *, changes=(), release="1.2.0", **settings):
+def serve_zones(orders, zones="aabbc", *, release="1.2.0", **settings):
     """Only the log has these zones: the inventory has none."""
     state = cluster_state(data=("db1", "db2", "db3", "db4"), witnesses=("w1",), required_acks=2)
     members = {name: replace(one, zone=zone) for (name, one), zone in zip(state.members.items(), zones, strict=True)}
     state = replace(state, members=members, settings=replace(state.settings, **settings))
     orders.serve(running(healthy(state=state), **dict.fromkeys(members, release)))
-    history = [HistoryEntry(1, 0, "change-settings", 1, "dba", detail=detail) for detail in changes]
-    orders.everyone("GET /v1/history", (200, history))
+    orders.everyone("GET /v1/history", (200, []))
     orders.everyone("POST /v1/settings", (200, {"applied": True}))
 
 
 ZONED = {"durability": "zone", "durability_policy": "available"}
-TO_ZONE = {"durability": "majority -> zone"}
 
 
 @pytest.mark.parametrize(
@@ -87,9 +84,8 @@ TO_ZONE = {"durability": "majority -> zone"}
     [
         ({}, "durability=zone", "available"),
         ({}, "durability=zone durability_policy=strict", "strict"),
-        ({"changes": [{"durability_policy": "available -> strict"}]}, "durability=zone", "strict"),
-        (ZONED | {"changes": [TO_ZONE | {"durability_policy": "strict -> available"}]}, "durability=all", "strict"),
-        (ZONED | {"changes": [TO_ZONE]}, "durability=majority", "available"),
+        (ZONED, "durability=all", "strict"),
+        ({"zones": "aabcc", "durability_policy": "available"}, "durability=zone", "available"),
     ],
 )
 def test_the_policy_follows_zone_unless_it_was_chosen(orders, raftctl, before, words, policy):

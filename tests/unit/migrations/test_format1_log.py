@@ -35,6 +35,7 @@ def shaped(new: Any, old: Any) -> Any:
     new = {OLD_NAMES.get(name, name): value for name, value in json.loads(to_json(new)).items()}
     for name in ("settings", "settings_before", "paused"):
         new[name] = new[name] and {key: new[name][key] for key in old[name]}
+    assert all(member.pop("vote") for member in new["members"].values())
     return {name: new[name] for name in old}
 
 

@@ -12,10 +12,11 @@ from raftctl.cluster.observation import ReceiverState, ReplicationOptions
 from raftctl.cluster.state import ZONES_VERSION, Engine, MemberRole, Settings
 from raftctl.errors import UsageError
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForceReason, SurvivorProbe, judge_again, judge_force
+from raftctl.planner.forced import ForceReason, judge_again, judge_force
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext
 from raftctl.planner.region import members_in, plan_swap
+from raftctl.planner.survivor_probe import SurvivorProbe
 from tests.support.builders.member_facts import cluster_state, facts, gtids, member, replica_mysqld
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")

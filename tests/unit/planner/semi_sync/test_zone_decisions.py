@@ -177,3 +177,10 @@ def test_the_members_of_a_lost_zone_share_one_grace():
     state = zoned(locked=("db3",))
     view = a_view(state, missing=("db3", "db4"), version_seconds=0.1)
     assert applied(state, maintain(state, view)).passive == ()
+
+
+@pytest.mark.parametrize(("behind", "waits"), [(0, True), (1, False)])
+def test_commits_do_not_begin_to_wait_for_a_replica_whose_controller_is_busy(behind, waits):
+    state = zoned(sync_set=("db1", "db3"), passive=(), required_acks=0)
+    report = a_report("db3", state=state, version=state.version - behind)
+    assert isinstance(maintain(state, a_view(state, reports=[report], missing=("db2", "db4"))), c.ChangeAcks) == waits
