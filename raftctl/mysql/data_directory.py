@@ -73,6 +73,23 @@ def remove_clone_leftovers(files: ServerFiles) -> list[str]:
     return removed
 
 
+def remove_unlisted_copies(files: ServerFiles) -> list[str]:
+    """Delete each FILE.#clone that a loss of power has taken from MySQL's lists. Like `remove_clone_leftovers`.
+
+    mysqld neither uses nor removes such a file, and every later CLONE fails because it exists."""
+    removed = []
+    listed = _listed(files)
+    with untrusted_files.acting_as(files.owner):
+        known = {os.path.realpath(path + _CLONED) for path in listed}
+        beside = {Path(path).parent for path in (files.system_tablespace, *listed) if path}
+        found = [*Path(files.datadir).rglob(f"*{_CLONED}"), *(p for one in beside for p in one.glob(f"*{_CLONED}"))]
+        for path in found:
+            if os.path.realpath(path) not in known and path.is_file():
+                erasing.delete(path, erasing.clear(erasing.NOTHING))  # a part of the donor's data
+                removed.append(str(path))
+    return removed
+
+
 def remove_stale_doublewrite(files: ServerFiles) -> None:
     """Before the first start on a finished CLONE, delete the doublewrite files. mysqld must be down. Raises OSError.
 

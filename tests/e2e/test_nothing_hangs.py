@@ -168,3 +168,14 @@ def test_a_rebuild_works_after_a_power_cut_has_left_the_files_of_an_earlier_one(
     assert rebuilt.returncode == 0, (rebuilt.stderr, stage.story())
     stage.wait_healthy()
     assert list(datadir.glob("*.#clone*")) == []
+
+
+def test_a_start_removes_the_copy_that_mysql_has_forgotten_in_a_power_cut(stage: Stage) -> None:
+    replica = roles(stage)[1]
+    forgotten = stage.data_directory(replica) / "mysql.ibd.#clone"
+    forgotten.write_bytes(b"from an interrupted CLONE")
+    stage.raftctl("member", "rebuild", replica, "--yes", "--timeout", "5s")
+    stage.wait(lambda status: any("1086" in issue.text for issue in status.issues), "the CLONE finds the file")
+    stage.sandbox.kill(replica, Target.MYSQLD)
+    stage.wait_healthy()
+    assert not forgotten.exists()

@@ -83,9 +83,9 @@ class PreStartCheck:
         with unacknowledged.held_down(files):
             is_kept = self._keep(files)
             self._remove_persisted(files)
-            self._remove_clone_leftovers(files)
             mark = self._directory / protocol.NEW_UUID
             rebuilt = clone_mark.count_start(self._directory)
+            self._remove_clone_leftovers(files, is_rebuilt=rebuilt)
             if mark.exists():
                 unacknowledged.renew_uuid(files)
                 mark.unlink()
@@ -120,11 +120,13 @@ class PreStartCheck:
         except (OSError, ValueError) as error:  # `_starts_read_only` then tells the controller
             self._print(f"may have persisted settings that are unsafe: {error}")
 
-    def _remove_clone_leftovers(self, files: ServerFiles) -> None:
+    def _remove_clone_leftovers(self, files: ServerFiles, *, is_rebuilt: bool) -> None:
         try:
             if paths := data_directory.remove_clone_leftovers(files):
                 self._print(f"cannot start with the files of an earlier CLONE: removed {', '.join(paths)}")
             data_directory.remove_stale_doublewrite(files)
+            if is_rebuilt and (paths := data_directory.remove_unlisted_copies(files)):
+                self._print(f"has files of an interrupted CLONE: removed {', '.join(paths)}")
         except OSError as error:
             self._print(f"may have files of an earlier CLONE: {error}")
 

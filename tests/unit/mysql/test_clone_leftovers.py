@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from raftctl.mysql.data_directory import remove_clone_leftovers, remove_stale_doublewrite
+from raftctl.mysql.data_directory import remove_clone_leftovers, remove_stale_doublewrite, remove_unlisted_copies
 from raftctl.mysql.observe.files import ServerFiles
 
 
@@ -43,3 +43,19 @@ def test_doublewrite_files_go_only_before_the_first_start_on_a_finished_clone(tm
         (tmp_path / name).write_text("./ibdata1\n")
     remove_stale_doublewrite(ServerFiles(str(tmp_path), "", str(tmp_path / "home" / "ibdata1"), os.geteuid()))
     assert (tmp_path / "#ib_16384_0.dblwr").exists() == stays
+
+
+def test_a_copied_file_goes_only_if_mysql_has_forgotten_it(tmp_path):
+    data, link = tmp_path / "data", tmp_path / "link"
+    for name in ("#clone", "shop"):
+        (data / name).mkdir(parents=True)
+    link.symlink_to(data)
+    (data / "#clone/#replace_files").write_text(f"./ibdata1\n{link}/undo_001\n")
+    forgotten, kept = (
+        ["ib_buffer_pool.#clone", "shop/t.ibd.#clone"],
+        ["ibdata1.#clone", "undo_001.#clone", "shop/t.ibd"],
+    )
+    for name in forgotten + kept:
+        (data / name).touch()
+    remove_unlisted_copies(ServerFiles(str(data), "", str(data / "ibdata1"), os.geteuid()))
+    assert [name for name in forgotten + kept if (data / name).exists()] == kept
