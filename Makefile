@@ -10,10 +10,10 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
-CHECKED := raftctl tests docs
+CHECKED := raftctl tests docs packages
 
 .PHONY: help demo test test-all lint types unit search quick core integration server older long simulate mutants \
-  bench bench-raft bench-hogs chaos chaos-admin docs reference pictures lock release add-release clean
+  bench bench-raft bench-hogs chaos chaos-admin docs reference pictures lock packages release add-release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -149,12 +149,16 @@ docs: $(VENV)/.docs ## build the documentation site in build/docs; fails for a l
 reference: $(READY) ## write the reference pages of the documentation anew from the code
 	$(BIN)/python -m docs.reference.generate
 
-lock: $(READY) ## choose the newest libraries for hosts with another Python, and write their hashes down
+lock: $(READY) ## choose the newest libraries and the packages' Python, and write their hashes down; needs micromamba
 	$(BIN)/pip install --quiet uv
 	$(BIN)/uv pip compile pyproject.toml --quiet --upgrade --universal --generate-hashes --no-annotate \
 	  --no-emit-index-url --custom-compile-command "make lock" --output-file raftctl/bootstrap/install/libraries.txt
 	@# Install these always: pip would compare with the version of its own Python, not of the host's.
 	sed -i "s/ ; python_full_version [^&|]* \\\\$$/ \\\\/" raftctl/bootstrap/install/libraries.txt
+	$(BIN)/python -m packages --lock
+
+packages: $(READY) ## a .deb, an .rpm and a tarball with their own Python, in dist/; needs micromamba, binutils, dpkg and rpm. ARGS=--help
+	$(BIN)/python -m packages $(ARGS)
 
 release: $(READY) ## check version, changelog and tag; build the packages in dist/ and try them
 	$(BIN)/pip install --quiet build

@@ -1,0 +1,183 @@
+"""The part of a bundle that others wrote: conda-forge's Python, the wheels, and their licences.
+
+It changes only with the locks, so it is kept in the user's cache."""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import importlib.metadata
+import json
+import platform
+import re
+import sys
+import tempfile
+import zipfile
+from pathlib import Path
+from typing import Any, Final
+
+from packages.tools import ROOT, files_in, remove, require, run, write
+from raftctl.errors import HostError
+from raftctl.hosts.local import cache_directory
+
+VERSION: Final = "3.11"  # the one that the tests run on
+GLIBC: Final = "2.17"
+MACHINE: Final = platform.machine()
+HOME: Final = "/usr/lib/raftctl"
+INTERPRETER: Final = f"python/bin/python{VERSION}"
+STDLIB: Final = f"python/lib/python{VERSION}"
+PYTHON_LOCK: Final = ROOT / "packages" / f"python-{MACHINE}.txt"
+WHEEL_LOCK: Final = ROOT / "raftctl/bootstrap/install/libraries.txt"
+
+# The files that a bundle takes from each conda package. A library gets the name by which it is loaded.
+TAKEN: Final = {
+    "python": rf"bin/python{VERSION}|lib/python{VERSION}/.*\.(py|so)",
+    "openssl": r"lib/lib(ssl|crypto)\.so\.\d+",
+    "bzip2": r"lib/libbz2\.so\.1\.0",
+    "libexpat": r"lib/libexpat\.so\.\d+",
+    "libffi": r"lib/libffi\.so\.\d+",
+    "libgcc": r"lib/libgcc_s\.so\.\d+",
+    "liblzma": r"lib/liblzma\.so\.\d+",
+    "libzlib": r"lib/libz\.so\.\d+",
+}
+_HAS_GPL_TEXT: Final = "readline"  # libgcc comes with the text of its exception only. No code of readline is taken.
+_UNUSED_MODULES: Final = (
+    *("__phello__", "_sysconfigdata_*conda*", "config-*", "crypt.py", "curses", "dbm", "distutils", "ensurepip"),
+    *("idlelib", "lib2to3", "pydoc_data", "sqlite3", "test", "*/test", "tkinter", "turtle*", "unittest", "venv"),
+)
+_UNUSED_EXTENSIONS: Final = (
+    *("*test", "*xx", "_crypt", "_curses", "_sqlite3", "_tkinter", "_uuid", "*audio", "nis", "readline"),
+)
+_UNUSED_IN_WHEELS: Final = (
+    *("**/*.pyi", "**/*.pyx", "**/*.px[di]", "**/*.[ch]", "**/*.po", "**/_test*.so"),
+    "frozenlist/*.so",  # it alone needs libstdc++, and has a twin in Python
+)
+# conda's files name the directory in which they were built, below /home. These paths become the host's own. All others
+# go below HOME, where only root can create a file, such as a configuration for OpenSSL.
+_OF_THE_HOST: Final = {
+    b"/ssl/cert.pem": b"/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # RHEL
+    b"/ssl/certs": b"/etc/ssl/certs",  # Debian, Ubuntu, SUSE
+    b"/share/zoneinfo": b"/usr/share/zoneinfo",
+}
+_LICENCE: Final = re.compile(r"licen[cs]e|copying|notice|sboms/", re.IGNORECASE)
+
+
+def renew_lock() -> None:
+    """Choose the newest Python and libraries that run on GLIBC. Raises HostError."""
+    require("micromamba")
+    with tempfile.TemporaryDirectory() as scratch:
+        plan = run(
+            *("micromamba", "create", "--dry-run", "--json", "--yes", "--prefix", f"{scratch}/python"),
+            *("--override-channels", "--channel", "conda-forge", f"python={VERSION}"),
+            variables={"CONDA_OVERRIDE_GLIBC": GLIBC},
+        )
+    chosen = {one["name"]: one for one in json.loads(plan)["actions"]["LINK"]}
+    line = "https://conda.anaconda.org/conda-forge/{subdir}/{fn}#{sha256}\n"
+    lines = (line.format_map(chosen[name]) for name in sorted([*TAKEN, _HAS_GPL_TEXT]))
+    write(PYTHON_LOCK, "# Written by `make lock`.\n@EXPLICIT\n" + "".join(lines))
+
+
+def cached() -> Path:
+    """Return a directory with python/, lib/ and licenses/. Raises HostError."""
+    if sys.platform != "linux" or not PYTHON_LOCK.exists():
+        raise HostError(
+            f"no Python is locked for {platform.system()} on {MACHINE}",
+            hint="build on Linux with the hosts' kind of processor; for a new kind, run `make lock` there first",
+        )
+    key = hashlib.sha256(b"".join(path.read_bytes() for path in (PYTHON_LOCK, WHEEL_LOCK, Path(__file__))))
+    cache = cache_directory().absolute() / "packages"
+    directory = cache / key.hexdigest()[:12]
+    cache.mkdir(parents=True, exist_ok=True)
+    with directory.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not directory.exists():
+            require("micromamba", "strip")
+            with tempfile.TemporaryDirectory(dir=cache) as scratch:
+                _assemble(Path(scratch)).rename(directory)
+    return directory
+
+
+def precompile(bundle: Path, *parts: str) -> None:
+    """Write .pyc files that stay valid whatever a copy does to the times of the files."""
+    run(
+        *(bundle / INTERPRETER, "-I", "-S", "-B", "-m", "compileall", "-q", "--invalidation-mode", "unchecked-hash"),
+        *("-x", "/pygments/(lexers|styles)/(?!__init__|_mapping)"),  # raftctl highlights nothing
+        *("-s", bundle, "-p", HOME, *(bundle / part for part in parts)),
+    )
+
+
+def _assemble(scratch: Path) -> Path:
+    bundle = scratch / "bundle"
+    contents = _add_python(bundle, scratch) + _add_wheels(bundle, scratch)
+    write(bundle / "licenses/CONTENTS", "".join(f"{line}\n" for line in contents))
+    run("strip", "--strip-unneeded", bundle / INTERPRETER, *bundle.rglob("*.so"), *bundle.rglob("*.so.*"))
+    precompile(bundle, STDLIB, "lib")
+    return bundle
+
+
+def _add_python(bundle: Path, scratch: Path) -> list[str]:
+    """Return a line about each package."""
+    packages = _fetch_python(scratch)
+    for name, wanted in TAKEN.items():
+        source = Path(packages[name]["extracted_package_dir"])
+        for entry in json.loads((source / "info/paths.json").read_text())["paths"]:
+            if re.fullmatch(wanted, entry["_path"]):
+                content = (source / entry["_path"]).read_bytes()
+                if prefix := entry.get("prefix_placeholder"):
+                    content = relocated(content, prefix.encode(), is_binary=entry["file_mode"] == "binary")
+                write(bundle / "python" / entry["_path"], content)
+        for directory in (source / "info/licenses", source / "share/licenses"):
+            for path in files_in(directory):
+                write(bundle / "licenses" / name / path.relative_to(directory), path.read_bytes())
+    gpl = Path(packages[_HAS_GPL_TEXT]["extracted_package_dir"], "info/licenses/COPYING")
+    write(bundle / "licenses/libgcc/COPYING", gpl.read_bytes())
+    (bundle / INTERPRETER).chmod(0o755)
+    remove(bundle / STDLIB, *_UNUSED_MODULES, *(f"lib-dynload/{name}*" for name in _UNUSED_EXTENSIONS))
+    return ["{name} {version}: {url}".format_map(packages[name]) for name in TAKEN]
+
+
+def _fetch_python(scratch: Path) -> dict[str, dict[str, Any]]:
+    """Return conda's records by name. With an empty cache, micromamba checks the hash of every package."""
+    run(
+        *("micromamba", "create", "--yes", "--quiet", "--prefix", scratch / "python", "--file", PYTHON_LOCK),
+        variables={"CONDA_PKGS_DIRS": str(scratch / "conda")},
+    )
+    records = (json.loads(path.read_text()) for path in scratch.glob("python/conda-meta/*.json"))
+    return {record["name"]: record for record in records}
+
+
+def relocated(content: bytes, prefix: bytes, *, is_binary: bool) -> bytes:
+    """Replace the build's directory as conda does: it has 255 characters, so that any shorter one fits in its place."""
+
+    def replaced(text: bytes) -> bytes:
+        for own, hosts in _OF_THE_HOST.items():
+            text = text.replace(prefix + own, hosts)
+        return text.replace(prefix, f"{HOME}/python".encode())
+
+    if not is_binary:
+        return replaced(content)
+    return re.sub(re.escape(prefix) + rb"[^\0]*", lambda old: replaced(old[0]).ljust(len(old[0]), b"\0"), content)
+
+
+def _add_wheels(bundle: Path, scratch: Path) -> list[str]:
+    """Return a line about each wheel."""
+    lib, contents = bundle / "lib", []
+    run(
+        *(sys.executable, "-P", "-m", "pip", "download", "--quiet", "--dest", scratch / "wheels"),
+        *("--only-binary=:all:", "--implementation", "cp", "--python-version", VERSION),
+        *("--platform", f"manylinux2014_{MACHINE}", "--platform", f"manylinux_{GLIBC.replace('.', '_')}_{MACHINE}"),
+        *("--no-deps", "--require-hashes", "--requirement", WHEEL_LOCK),
+    )
+    for path in files_in(scratch / "wheels"):
+        with zipfile.ZipFile(path) as wheel:
+            wheel.extractall(lib)
+    remove(lib, *_UNUSED_IN_WHEELS)
+    for info in sorted(lib.glob("*.dist-info")):
+        library = importlib.metadata.Distribution.at(info)
+        name = re.sub(r"[_.]", "-", library.name.lower())
+        for file in library.files or ():
+            if _LICENCE.search(str(file)) and file.suffix != ".py":
+                inner = str(file).removeprefix(f"{info.name}/").removeprefix("licenses/")
+                write(bundle / "licenses" / name / inner, file.read_binary())
+        contents.append(f"{name} {library.version}: https://pypi.org/project/{name}/{library.version}/")
+    return contents
