@@ -67,7 +67,7 @@ def _text(line: str) -> str:
 
 
 def _completion(name: str) -> str:
-    return get_completion_script(prog_name="raftctl", complete_var="_RAFTCTL_COMPLETE", shell=name) + "\n"  # noqa: S604
+    return get_completion_script(prog_name="raftctl", complete_var="_RAFTCTL_COMPLETE", shell=name) + "\n"
 
 
 def main(share: Path) -> None:

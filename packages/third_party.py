@@ -100,7 +100,9 @@ def cached() -> Path:
 def precompile(bundle: Path, *parts: str) -> None:
     """Write .pyc files that stay valid whatever a copy does to the times of the files."""
     run(
-        *(bundle / INTERPRETER, "-I", "-S", "-B", "-m", "compileall", "-q", "--invalidation-mode", "unchecked-hash"),
+        *(bundle / INTERPRETER, "-I", "-S", "-B"),
+        *("-X", "no_debug_ranges"),  # saves memory; a traceback still names the line, but marks no columns
+        *("-m", "compileall", "-q", "--invalidation-mode", "unchecked-hash"),
         *("-x", "/pygments/(lexers|styles)/(?!__init__|_mapping)"),  # raftctl highlights nothing
         *("-s", bundle, "-p", HOME, *(bundle / part for part in parts)),
     )

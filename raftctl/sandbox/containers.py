@@ -15,6 +15,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -310,9 +311,10 @@ def _connect(timeout: float = _CALL_SECONDS) -> docker.DockerClient:
     try:
         import docker
     except ImportError:
-        raise HostError(
-            "the Python library for Docker is not installed", hint=f"`{sys.executable} -m pip install docker`"
-        ) from None
+        hint = f"`{sys.executable} -m pip install docker`"
+        if not find_spec("pip"):
+            hint = "install raftctl from its source directory with `pipx install '.[docker]'`"
+        raise HostError("the Python library for Docker is not installed", hint=hint) from None
     with _translated("there is no Docker engine that this user can use"):
         client = docker.from_env(timeout=int(timeout))
         client.ping()

@@ -107,6 +107,8 @@ def method(part: str, choices: Choices) -> str:
     lengths += ("dead_seconds",) if part == parts.ADDRESS else ()
     if part == parts.ZONES:
         lengths = ("faults", "seconds")
+    if part == parts.PACKAGE:
+        lengths = ()
     if part == parts.BACKUPS:
         lengths = ("faults", "steps", "gigabytes", "transactions", "archive_seconds")
     changed = [name for name in lengths if getattr(choices, name) != getattr(Choices(), name)]
@@ -141,6 +143,8 @@ def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
     loaded = [part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS)]
     if loaded and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
         raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")
+    if parts.PACKAGE in chosen and not (shutil.which("micromamba") and shutil.which("strip")):
+        raise SystemExit("the part package needs micromamba, and strip from the package binutils")
     if parts.ZONES in chosen and not TUN.exists():
         raise SystemExit(f"the part zones needs {TUN} for its delay: run `modprobe tun`")
     if parts.ADDRESS in chosen:

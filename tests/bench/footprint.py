@@ -34,7 +34,7 @@ def idle(system: System, choices: Choices) -> Samples:
     for unit, found in pids.items():
         used = sum(map(cpu_seconds, found)) - before[unit]
         result[f"{unit.value}_cpu"] = [100 * used / choices.idle_seconds / len(found)]
-    result["controller_mb"] = [statistics.mean(map(_resident_mb, pids[Unit.CONTROLLER]))]
+    result["controller_mb"] = [statistics.mean(map(resident_mb, pids[Unit.CONTROLLER]))]
     result["watchdog_mb"] = [statistics.mean(map(_private_mb, pids[Unit.WATCHDOG]))]
     return result
 
@@ -47,7 +47,7 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(clock.value)
 
 
-def _resident_mb(pid: int) -> float:
+def resident_mb(pid: int) -> float:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6
 
 
@@ -77,7 +77,7 @@ def clusters(system: System, choices: Choices) -> Samples:
     copies = [replace(inventory, hosts=hosts[start : start + len(inventory.hosts)]) for start in starts]
     with mock.patch("raftctl.client.cluster.known_clusters", return_value=copies):
         Path("/proc/self/clear_refs").write_text("5")  # resets the peak of this process's memory
-        began, before = time.monotonic(), _resident_mb(os.getpid())
+        began, before = time.monotonic(), resident_mb(os.getpid())
         found = status_of_all(Options())()
         seconds = time.monotonic() - began
     assert {status.health for status in found} == {Health.OK}

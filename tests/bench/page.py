@@ -39,6 +39,7 @@ CHOICES: Final = Choices(
 # These parts take long, so each has its own run, file and table. It needs these samples, by system.
 APART: Final = {
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
+    "package": {names.RAFTCTL: ("check package", "check wheel", "controller_mb package", "controller_mb wheel")},
     "zones": {
         names.PLAIN_ZONED: ("commit",),
         names.ZONED: ("zone_lost",),
@@ -123,6 +124,7 @@ BLOCKS: Final = {
         clusters="`status` of 200 clusters (s)",
         clusters_mb="the memory that this adds (MB)",
     ),
+    "package": Block(("package",), tables.package),
     "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
 }

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.bench import address, footprint, group_commits, names, outages, throughput, zones
+from tests.bench import address, footprint, group_commits, names, outages, package, throughput, zones
 from tests.bench.backups import on_clusters, on_one_server
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
@@ -34,6 +34,7 @@ class Part(NamedTuple):
 THROUGHPUT: Final = "throughput"  # it has no steps: its clusters exist side by side
 ADDRESS: Final = "address"
 ZONES: Final = "zones"
+PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
 _OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive, "outage": on_clusters.outage}
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
@@ -61,6 +62,7 @@ PARTS: Final = {
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),
+    PACKAGE: Part((names.RAFTCTL,)),
     ZONES: Part((names.PLAIN_ZONED, names.ZONED, names.WITH_REGION), (zones.links, zones.commits, zones.losses)),
     BACKUPS: Part((names.RAFTCTL,)),
 }
@@ -89,6 +91,8 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
     for step in choices.steps if BACKUPS in results else ():
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
+    if PACKAGE in results:
+        yield from guarded([PACKAGE], ((PACKAGE, names.RAFTCTL, samples) for samples in package.measure(choices)))
     if ZONES in results:
         yield from guarded([ZONES], ((ZONES, names.WITH_REGION, samples) for samples in zones.simulated()))
     for number, life in itertools.product(range(choices.rounds), lives(results)):

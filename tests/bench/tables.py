@@ -204,6 +204,15 @@ def backups(runs: Sequence[Run]) -> str:
     return _with_targets(rows)
 
 
+def package(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    titles = {"check": "`check` from the package (s)", "controller_mb": "a controller from the package (MB)"}
+    return _with_targets(
+        _row(title, run.of(f"{key} package", names.RAFTCTL), "wheel", run.of(f"{key} wheel", names.RAFTCTL), "≤ 1")
+        for key, title in titles.items()
+    )
+
+
 def zones(runs: Sequence[Run]) -> str:
     """Like `backups`. Commits are compared within a round, because the speed of the disk drifts."""
     (run,) = runs
