@@ -11,7 +11,7 @@ from typing import Final
 import raftctl
 from raftctl import errors, socket_owner, waiting
 from raftctl.bootstrap.install import runtime
-from raftctl.bootstrap.install.system import read_platform
+from raftctl.bootstrap.install.system import recent_python
 from raftctl.hosts import base, held_process, services
 from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import InventoryHost
@@ -68,10 +68,11 @@ def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:
 
     This sends the code along, because the host may have an earlier raftctl, or none."""
     machine, host = reach(host), located(host)
-    target = None if host.services else read_platform(machine, host).target
-    if target and (problem := runtime.unsuitable(target)):
-        raise errors.HostError(f"{host.name}: cannot kill mysqld", causes=[problem], hint="or power the host off")
-    python = target.program if target else sys.executable
+    try:
+        python = sys.executable if host.services else recent_python(machine, host)
+    except errors.HostError as error:
+        what = f"{host.name}: cannot kill mysqld"
+        raise errors.HostError(what, causes=[error], hint=error.hint or "power the host off") from None
     place = [host.services, host.mysql_service, host.mysql_socket, HostLayout(host.directory).state]
     argv = [python, "-I", "-S", "-c", _KILL, *place, str(host.mysql_port), str(timeout)]
     sources = json.dumps({module.__name__: inspect.getsource(module) for module in _KILL_MODULES}).encode()

@@ -14,8 +14,7 @@ import msgspec
 
 import raftctl
 from raftctl import hosts
-from raftctl.bootstrap.install import runtime
-from raftctl.bootstrap.install.system import HostFile, read_platform
+from raftctl.bootstrap.install.system import HostFile, recent_python
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.cluster import vip as rules
 from raftctl.cluster.codec import from_json
@@ -62,12 +61,8 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
 
 def survey(host: InventoryHost, settings: Settings, *, probes: bool) -> Survey:
     """This sends the code along, because the host may have no raftctl. `probes`: ask who has the address."""
-    machine, python = reach(host), sys.executable
-    if not host.services:
-        target = read_platform(machine, host).target
-        if problem := runtime.unsuitable(target):
-            raise HostError(f"{host.name}: {problem}")
-        python = target.program
+    machine = reach(host)
+    python = sys.executable if host.services else recent_python(machine, host)
     interface = host.vip_interface or settings.vip_interface
     arguments = [settings.vip_address, interface, str(host.mysql_port), host.address, "yes" if probes else ""]
     sources = json.dumps({module.__name__: inspect.getsource(module) for module in _MODULES}).encode()

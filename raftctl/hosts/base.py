@@ -3,15 +3,26 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from typing import Final, NamedTuple, Protocol
 
+RUNTIME_DIRECTORY: Final = "/opt/raftctl"
+PACKAGE_DIRECTORY: Final = "/usr/lib/raftctl"
+BUNDLE_PYTHON: Final = "python/bin/python3"
+# Words for a shell: the Python of the installed release, and that of the host's package.
+BUNDLED_PYTHONS: Final = (
+    f'"$(dirname "$(readlink -m {RUNTIME_DIRECTORY}/raftctl)")/{BUNDLE_PYTHON}" {PACKAGE_DIRECTORY}/{BUNDLE_PYTHON}'
+)
+
 # RHEL 8 may have no python3, but only python3.11, or only the Python of its own tools.
-_ANY_PYTHON: Final = """for python in python3 /usr/bin/python3.[1-9][0-9] /usr/local/bin/python3.[1-9][0-9] \\
+_ANY_PYTHON: Final = f"""for python in python3 /usr/bin/python3.[1-9][0-9] /usr/local/bin/python3.[1-9][0-9] \\
     /usr/libexec/platform-python; do
   command -v "$python" >/dev/null && exec "$python" "$@"
 done
-echo "no Python 3 is installed" >&2
+for python in {BUNDLED_PYTHONS}; do
+  case $python in /*) test -x "$python" && exec "$python" -B "$@" ;; esac
+done
+echo "no Python 3 is installed. raftctl's package brings its own: run raftctl from it, or install it there" >&2
 exit 127
 """
 
@@ -42,7 +53,11 @@ class Host(Protocol):
     every user of a host can read argument lists."""
 
     name: str
-    python: str  # a Python for small scripts
+    identity: Hashable  # equal for all objects that reach the same host
+
+    @property
+    def python(self) -> str:
+        """A Python for `python_command`. The first use may have to send one: see `raftctl.hosts.bundle`."""
 
     def run(self, argv: Sequence[str], *, data: bytes = b"", timeout: float, check: bool = True) -> CommandResult:
         """Run a program without a shell, with `data` as its standard input.
@@ -74,3 +89,6 @@ class Host(Protocol):
         """Start a Python script, and connect to its standard input and output. The caller closes the socket.
 
         The script must first write `+`, and end when its input ends. `what` is the error if it does not start."""
+
+    def dial_program(self, argv: Sequence[str], *, what: str, timeout: float) -> socket.socket:
+        """Like `dial_script`, for any program."""

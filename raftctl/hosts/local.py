@@ -9,7 +9,7 @@ import socket
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from pathlib import Path
 
 from raftctl.durable_file import sync_directory
@@ -32,6 +32,7 @@ class LocalHost:
 
     def __init__(self, name: str, *, python: str = PYTHON) -> None:
         self.name = name
+        self.identity: Hashable = name
         self.python = python
 
     def run(self, argv: Sequence[str], *, data: bytes = b"", timeout: float, check: bool = True) -> CommandResult:
@@ -104,10 +105,13 @@ class LocalHost:
         return connection
 
     def dial_script(self, script: str, *arguments: str, what: str, timeout: float) -> socket.socket:
+        return self.dial_program(python_command(self.python, script, *arguments), what=what, timeout=timeout)
+
+    def dial_program(self, argv: Sequence[str], *, what: str, timeout: float) -> socket.socket:
         ours, its = socket.socketpair()
         with ours, self._translated(what):
             with its:  # in a session of its own, so that Ctrl-C does not reach it
-                argv, end = python_command(self.python, script, *arguments), its.fileno()
+                end = its.fileno()
                 child = subprocess.Popen(argv, stdin=end, stdout=end, stderr=subprocess.DEVNULL, start_new_session=True)
             threading.Thread(target=child.wait, daemon=True, name="script").start()
             ours.settimeout(timeout)

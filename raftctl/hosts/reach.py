@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import socket
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
 from raftctl.hosts.base import Host
+from raftctl.hosts.bundle import own_bundle
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.locate import NotLocated, locate
 from raftctl.hosts.services import ServiceManager, SupervisorServices, SystemdServices
@@ -16,7 +18,7 @@ from raftctl.inventory.model import ConnectionType, InventoryHost
 def reach(host: InventoryHost) -> Host:
     """Return a `Host`. A remote host opens its SSH connection on first use."""
     if host.connection is ConnectionType.LOCAL:
-        return LocalHost(host.name, python=host.python)
+        return LocalHost(host.name, python=sys.executable if own_bundle() else host.python)
     from raftctl.hosts.ssh.host import SSHHost, shared_connections
 
     return SSHHost(host.name, host.ssh, shared_connections(), python=host.python)

@@ -95,7 +95,7 @@ def test_jobs_run_in_units_of_their_own_and_show_no_secret(site):
 
 
 def test_new_hosts_are_restored_from_inventory_repository_and_password(site):
-    require_images(bare=True)
+    require_images(also=BARE_IMAGE)
     site.raftctl("switchover", "--yes")
     write_and_archive(site, 3)
     for name in MEMBERS:

@@ -18,6 +18,13 @@ VERSION = hashlib.sha256(HOST_FILE.read_bytes() + BARE_FILE.read_bytes()).hexdig
 BASE = "raftctl-test-base:1"  # a change of what follows needs another number
 IMAGE = f"raftctl-test-host:{VERSION}"
 BARE_IMAGE = f"raftctl-test-bare:{VERSION}"  # without MySQL, which can be installed from a directory
+WITHOUT_PYTHON = b"""ARG HOST
+FROM ${HOST}
+RUN dpkg --purge --force-depends $(dpkg-query -W -f '${db:Status-Status} ${Package}\\n' '*python*' \\
+    | sed -n 's/^installed //p') \\
+ && rm -rf /usr/lib/python3* && test -z "$(find / -xdev -name 'python*' ! -type d -executable)"
+"""
+NO_PYTHON_IMAGE = f"raftctl-test-no-python:{hashlib.sha256(VERSION.encode() + WITHOUT_PYTHON).hexdigest()[:12]}"
 SUITE, MIRROR = "trixie", "http://deb.debian.org/debian"
 PACKAGES = "systemd,systemd-sysv,dbus,openssh-server,python3,sudo,iproute2,ca-certificates"
 BUILD_SECONDS, CALL_SECONDS = 1800.0, 120.0
@@ -33,16 +40,18 @@ def is_there(image: str) -> bool:
     return bool(docker("images", "--quiet", image))
 
 
-def make_images(*, bare: bool = False) -> None:
-    """Build the missing images, `BARE_IMAGE` only with `bare`. Wait if another process builds them now."""
+def make_images(*, also: str = IMAGE) -> None:
+    """Build `IMAGE` and the image `also`, if they are missing. Wait if another process builds them now."""
     with Path(tempfile.gettempdir(), "raftctl-test-image.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not is_there(BASE):
             _make_base()
         if not is_there(IMAGE):
-            _build(HOST_FILE, f"BASE={BASE}", IMAGE)
-        if bare and not is_there(BARE_IMAGE):
-            _build(BARE_FILE, f"HOST={IMAGE}", BARE_IMAGE)
+            _build(HOST_FILE.read_bytes(), f"BASE={BASE}", IMAGE)
+        if also == BARE_IMAGE and not is_there(BARE_IMAGE):
+            _build(BARE_FILE.read_bytes(), f"HOST={IMAGE}", BARE_IMAGE)
+        if also == NO_PYTHON_IMAGE and not is_there(NO_PYTHON_IMAGE):
+            _build(WITHOUT_PYTHON, f"HOST={IMAGE}", NO_PYTHON_IMAGE)
 
 
 def _make_base() -> None:
@@ -55,9 +64,9 @@ def _make_base() -> None:
         assert tar.wait(CALL_SECONDS) == 0
 
 
-def _build(file: Path, argument: str, tag: str) -> None:
+def _build(dockerfile: bytes, argument: str, tag: str) -> None:
     build = ["build", "--network", "host", "--build-arg", argument, "--tag", tag, "-"]
-    docker(*build, timeout=BUILD_SECONDS, data=file.read_bytes())
+    docker(*build, timeout=BUILD_SECONDS, data=dockerfile)
 
 
 if __name__ == "__main__":

@@ -17,7 +17,8 @@ from raftctl.bootstrap.checks.service import ServiceFacts, read_service
 from raftctl.bootstrap.checks.startup import Startup, read_startup
 from raftctl.bootstrap.credentials.cluster_ca import days_left, without_chain
 from raftctl.bootstrap.install.mysqld_options import bound_address
-from raftctl.bootstrap.install.system import Platform, read_platform
+from raftctl.bootstrap.install.runtime import PREPARE_SECONDS
+from raftctl.bootstrap.install.system import Platform, read_platform, try_runtime
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
 from raftctl.errors import HostError, LaterFormatError, MySQLError, UsageError
 from raftctl.hosts.base import Host
@@ -36,7 +37,7 @@ from raftctl.mysql.replication.existing_setup import RunState, read_state
 from raftctl.mysql.requirements.access import is_loopback_only
 from raftctl.secret import Secret
 
-GATHER_SECONDS = 120.0
+GATHER_SECONDS = 120.0 + PREPARE_SECONDS
 _MEMBERS_SECONDS = 20.0
 _PORT_SECONDS = 1.0
 
@@ -140,6 +141,8 @@ class HostFacts(msgspec.Struct, kw_only=True):
     host: InventoryHost | None = None  # with mysqld's unit, socket and port, as far as they were found
     service: ServiceFacts | None = None  # only if mysqld answers on a host with systemd
     platform: Platform | None = None  # None on a sandbox host, which has no systemd
+    runtime_error: str = ""  # why the release that it would get cannot be sent, or does not start
+    runtime_hint: str = ""
     services_error: str = ""
     controller_active: bool = False
     ports_taken: tuple[str, ...] = ()  # raftctl's ports, if another program listens on them
@@ -204,6 +207,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
     except HostError as error:
         found.error, found.hint = error_text(error, host), error.hint
         return found
+    _try_runtime(host, machine, found)  # first: it may take long, and the other facts must be fresh
     _read_services(host, found)
     _read_config(host, machine, found)
     if host.has_mysql and not found.mysql_error:
@@ -264,6 +268,14 @@ def _read_unit(host: InventoryHost, machine: Host, found: HostFacts) -> Inventor
     except HostError as error:
         found.services_error, found.hint = error_text(error, host), error.hint
     return host.found(mysql_port=int(found.mysql.variables.get("port") or 0) or host.mysql_port)
+
+
+def _try_runtime(host: InventoryHost, machine: Host, found: HostFacts) -> None:
+    try:
+        if found.platform is not None and not found.platform.misfit:
+            found.platform = try_runtime(machine, found.platform)
+    except HostError as error:
+        found.runtime_error, found.runtime_hint = error_text(error, host), error.hint
 
 
 def _read_services(host: InventoryHost, found: HostFacts) -> None:

@@ -107,9 +107,13 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
         return
     if found.platform is not None and (problem := system.unsuitable(host, found.platform)):
         yield failure(host.name, "platform", problem, "docs/start/install.md lists what hosts need")
+    elif found.runtime_error:
+        yield failure(host.name, "platform", found.runtime_error, found.runtime_hint or "run the same command again")
+    elif found.platform is not None and found.platform.damage:
+        what = f"the installed raftctl does not start: {found.platform.damage}"
+        yield warning(host.name, "platform", what, "`raftctl bootstrap` installs it again")
     elif found.platform is not None:
-        version = ".".join(map(str, found.platform.python))
-        yield passed(host.name, "platform", f"systemd, Python {version}, {found.platform.machine}")
+        yield passed(host.name, "platform", found.platform.summary)
     yield from _services(host, found)
     yield from _certificate(host, found)
     yield from _ownership(host, found, secrets)
@@ -203,7 +207,7 @@ def check_hosts(facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
     largest = max(((_data_bytes(found), name) for name, found in facts.items()), default=(0, ""))
     for name, found in facts.items():
         if found.measures_error:
-            yield warning(name, "clock", found.measures_error, "check that python3 is installed and works there")
+            yield warning(name, "clock", found.measures_error, "check the load and the disks of that host")
         if found.measures is None:
             continue
         yield _clock(name, found.measures.clock, _median(clocks))

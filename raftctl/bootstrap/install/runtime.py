@@ -1,9 +1,9 @@
-"""Pack raftctl with its libraries on the local machine, and install it on hosts.
+"""Try raftctl on a host, and install it there: a bundle, or this program with libraries for the host's own Python.
 
-Hosts need no package index. If a host has the same Python version and CPU type, it gets the local libraries.
-Otherwise pip downloads suitable libraries locally, and checks them against the hashes in `libraries.txt`.
+Nothing runs from the files of a host's package, so that can be upgraded or removed at any time.
 
     /opt/raftctl/<version>-<id>/lib/      raftctl and its libraries
+    /opt/raftctl/<version>-<id>/python/   only in a bundle
     /opt/raftctl/<version>-<id>/raftctl   the program
     /opt/raftctl/raftctl                  a symbolic link to the current program"""
 
@@ -12,33 +12,27 @@ from __future__ import annotations
 import contextlib
 import functools
 import hashlib
-import importlib.metadata
-import io
-import os
-import platform
-import re
 import shlex
-import subprocess
-import sys
-import tarfile
-import tempfile
 import threading
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 import raftctl
+from raftctl.bootstrap.install import wheels
+from raftctl.bootstrap.install.wheels import TargetPython
 from raftctl.errors import HostError
-from raftctl.hosts.base import Host
-from raftctl.inventory.model import PYTHON
+from raftctl.hosts import bundle, scratch
+from raftctl.hosts.base import BUNDLE_PYTHON, RUNTIME_DIRECTORY, Host, python_command
+from raftctl.hosts.bundle import Bundle
 
-DIRECTORY: Final = "/opt/raftctl"
+Target = TargetPython | Bundle
+
+DIRECTORY: Final = RUNTIME_DIRECTORY
 PROGRAM: Final = f"{DIRECTORY}/raftctl"
 COMMAND: Final = "/usr/bin/raftctl"  # a link to PROGRAM; cron, and sudo on RHEL, do not search /usr/local/bin
 PYTHON_MIN: Final = (3, 11)
-LOCK: Final = Path(__file__).with_name("libraries.txt")  # all libraries, also indirect ones; `make lock` writes it
+LOCK: Final = wheels.LOCK
+PREPARE_SECONDS: Final = wheels.PIP_SECONDS + scratch.SEND_SECONDS
 INSTALL_SECONDS: Final = 300.0
 _NOT_ON_HOSTS: Final = (
     "sandbox",
@@ -47,118 +41,137 @@ _NOT_ON_HOSTS: Final = (
     "cli/commands/demo.py",
     "cli/sandbox_programs.py",
 )
-_PIP_SECONDS: Final = 300.0
-_GLIBC_TAGS: Final = ("manylinux_2_34", "manylinux_2_28", "manylinux_2_17", "manylinux2014")
+_CALL_SECONDS: Final = 60.0
 
 _PACKING: Final = threading.Lock()
+_STARTED: Final[set[str]] = set()  # the temporary directories, all with random names, whose release has started
 
 # The script compiles the Python files, because raftctl cannot write to this directory when it runs. That halves the
 # time of each start, also of the pre-start check. -I: import nothing from the current directory. -x: leave out most of
-# Pygments, which raftctl does not use.
+# Pygments, which raftctl does not use. A bundle is compiled already.
 _INSTALL: Final = """set -eu
 umask 022
 final="$1/$2"
 new="$1/.new-$$"
-mkdir -p "$new"
-trap 'rm -rf "$new"' EXIT
-tar -xz -C "$new" -f -
-"$3" -I -m compileall -qq -x '/pygments/(lexers|styles)/(?!__init__|_mapping)' "$new/lib" || :
-rm -rf "$final"
+old="$1/.old-$$"
+mkdir -p "$1"
+rm -rf "$new" "$old"
+trap 'rm -rf "$new" "$old"' EXIT
+cp -al "$4" "$new" 2>/dev/null || { rm -rf "$new"; cp -a "$4" "$new"; }
+[ -z "$3" ] || "$3" -I -m compileall -qq -x '/pygments/(lexers|styles)/(?!__init__|_mapping)' "$new/lib" || :
+[ ! -e "$final" ] || { sync; mv -T "$final" "$old"; }  # the same release, perhaps damaged, perhaps in use
 mv -T "$new" "$final"
 sync  # a power cut must not leave the link to a program that is not on disk
 ln -sfn "$2/raftctl" "$1/.link-$$"
 mv -T "$1/.link-$$" "$1/raftctl"
 sync
 """
+# Loads the controller, and each library with machine code that has no substitute in Python.
+_TRY: Final = """import os, subprocess, sys
+os.umask(0o022)
+sys.path.insert(0, sys.argv[1] + "/lib")
+import ssl, zlib, aiohttp, bcrypt, cryptography.x509, msgspec, nacl.bindings, yaml, raftctl.controller.main
+sys.exit(subprocess.call([sys.argv[1] + "/raftctl", "--version"]))
+"""
+# A process names its release in its command line (a bundle), in PYTHONPATH, or by the libraries that it has loaded.
+_PRUNE: Final = r"""import glob, os, re, shutil, sys
+os.chdir(sys.argv[1])
+unused = {name for name in os.listdir(".") if re.fullmatch(r"\d[\w.+]*-[0-9a-f]{12}|\.(new|old)-\d+", name)}
+unused -= {sys.argv[2], os.path.dirname(os.readlink("raftctl"))}
+unused -= {name for name in unused if name[0] == "." and os.path.exists("/proc/" + name[5:])}
+for part in ("cmdline", "environ", "maps"):
+    for path in glob.glob("/proc/[0-9]*/" + part) if unused else ():
+        try:
+            with open(path, "rb") as file:
+                text = file.read()
+        except (FileNotFoundError, ProcessLookupError, PermissionError):
+            continue
+        unused = {name for name in unused if os.fsencode("/%s/" % name) not in text}
+for name in unused:
+    shutil.rmtree(name, ignore_errors=True)
+"""
 
 
-class TargetPython(msgspec.Struct, frozen=True):
-    """A host's Python version and CPU architecture, for example `x86_64`.
-
-    `program` starts this Python on the host."""
-
-    python: tuple[int, int]
-    machine: str
-    program: str = PYTHON
-
-    @property
-    def is_like_here(self) -> bool:
-        return (self.python, self.machine) == (sys.version_info[:2], platform.machine())
-
-
-def unsuitable(target: TargetPython) -> str:
-    """Return why raftctl cannot run with this Python, "" if it can."""
-    if target.python < PYTHON_MIN:
-        needed = _dotted(PYTHON_MIN)
-        return (
-            f"Python there is {_dotted(target.python)}, and raftctl needs {needed}. Install it beside the old one: "
-            f"apt-get install python{needed} (Ubuntu 22.04) or dnf install python{needed} (RHEL 8 and 9)"
-        )
-    return ""
-
-
-def release(target: TargetPython) -> str:
+def release(target: Target) -> str:
     """Return the installation's directory name: raftctl's version and a hash of its files."""
-    return f"{raftctl.__version__}-{_digest(target)}"
+    return target.release if isinstance(target, Bundle) else f"{raftctl.__version__}-{_digest(target)}"
 
 
-def install(machine: Host, target: TargetPython, *, directory: str = DIRECTORY) -> None:
-    """Install raftctl on the host, and make this version the active one. Raises HostError."""
-    with _PACKING:  # hosts are set up in parallel, and most of them need the same package
-        data = _pack(target)
-    argv = ["sh", "-c", _INSTALL, "sh", directory, release(target), target.program]
-    machine.run(argv, data=data, timeout=INSTALL_SECONDS)
+def start_error(machine: Host, target: Target, path: str) -> str:
+    """Start the release in the host's directory `path`. Return why that fails, "" if it works. Raises HostError."""
+    python = f"{path}/{BUNDLE_PYTHON}" if isinstance(target, Bundle) else target.program
+    done = machine.run([python, "-I", "-S", "-c", _TRY, path], timeout=_CALL_SECONDS, check=False)
+    return (done.last_error or f"exit status {done.status}") if done.status else ""
+
+
+def prepare(machine: Host, target: Target, *, directory: str = DIRECTORY) -> str:
+    """Put the release into a temporary directory of the host, start it, and return its path. Raises HostError."""
+    if isinstance(target, Bundle):
+        source = target.path or bundle.own_archive()
+    else:
+        with _PACKING:  # hosts are set up in parallel, and most of them need the same archive
+            source = _pack(target)
+    path = scratch.stage(machine, release(target), source, near=directory)
+    if path not in _STARTED:
+        if isinstance(source, str) and release(target).encode() not in _manifest(machine, path):
+            what = f"{machine.name}: its package of raftctl was replaced while this command ran"
+            raise HostError(what, hint="run the same command again")
+        if problem := start_error(machine, target, path):
+            raise bundle.does_not_start(machine, problem)
+        _STARTED.add(path)
+    return path
+
+
+def _manifest(machine: Host, path: str) -> bytes:
+    return machine.read_file(f"{path}/{bundle.MANIFEST}") or b""
+
+
+def install(machine: Host, target: Target, *, directory: str = DIRECTORY) -> None:
+    """Make this release the active one, if it starts on the host. Raises HostError.
+
+    The release before it stays, and so does each one that a process runs from. The others are deleted."""
+    staged = prepare(machine, target, directory=directory)
+    link = machine.run(["readlink", f"{directory}/raftctl"], timeout=_CALL_SECONDS, check=False).stdout
+    compiler = "" if isinstance(target, Bundle) else target.program
+    machine.run(["sh", "-c", _INSTALL, "sh", directory, release(target), compiler, staged], timeout=INSTALL_SECONDS)
+    with contextlib.suppress(HostError):  # the next upgrade tries again
+        before = Path(link.decode(errors="replace")).parent.name
+        machine.run(python_command(machine.python, _PRUNE, directory, before), timeout=_CALL_SECONDS)
+
+
+def remove(machine: Host, *, directory: str = DIRECTORY) -> None:
+    """Delete all releases, but no temporary directory: scripts may still need its Python. Raises HostError."""
+    script = '[ -d "$1" ] || exit 0; find -H "$1" -mindepth 1 -maxdepth 1 ! -name "$2*" -exec rm -rf {} +'
+    machine.run(["sh", "-c", script, "sh", directory, scratch.PREFIX], timeout=_CALL_SECONDS)
+    machine.run(["rmdir", directory], timeout=_CALL_SECONDS, check=False)
 
 
 @functools.cache
 def _digest(target: TargetPython) -> str:
-    digest = hashlib.sha256(f"{target.python} {target.machine} {target.program}".encode())
+    digest = hashlib.sha256(f"{target.python} {target.machine} {target.libc} {target.program}".encode())
     for path in _own_files():
         digest.update(f"{path.name}\0".encode() + path.read_bytes())
-    if target.is_like_here:  # otherwise the library versions come from LOCK, which the loop above has hashed
-        for name, distribution in sorted(_libraries().items()):
-            digest.update(f"{name}=={distribution.version}\n".encode())
+    digest.update("\n".join(wheels.local_versions(target)).encode())  # other versions come from LOCK, an own file
     return digest.hexdigest()[:12]
 
 
 @functools.cache
-def _pack(target: TargetPython) -> bytes:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w:gz", compresslevel=3) as archive:
-        root = Path(raftctl.__file__).parent
-        for path in _own_files():
-            _add(archive, path, f"lib/raftctl/{path.relative_to(root)}")
-        if target.is_like_here:
-            for name, path in _library_files():
-                _add(archive, path, f"lib/{name}")
-        else:
-            directory = _fetched(target)
-            for path in sorted(path for path in directory.rglob("*") if path.is_file()):
-                _add(archive, path, f"lib/{path.relative_to(directory)}")
-        _add_program(archive, target.program)
-    return buffer.getvalue()
+def _pack(target: TargetPython) -> scratch.Archive:
+    root = Path(raftctl.__file__).parent
+    files = [(f"raftctl/{path.relative_to(root)}", path) for path in _own_files()] + wheels.files_for(target)
+    in_lib = [(f"lib/{name}", path.resolve()) for name, path in files]
+    return bundle.pack([*in_lib, ("raftctl", _program(target.program))])
 
 
-def _add(archive: tarfile.TarFile, path: Path, name: str) -> None:
-    info = archive.gettarinfo(path, name)
-    info.uid = info.gid = 0
-    info.uname = info.gname = "root"
-    info.mode = 0o644
-    with path.open("rb") as file:
-        archive.addfile(info, file)
-
-
-def _add_program(archive: tarfile.TarFile, python: str) -> None:
-    """Add the shell script that starts raftctl.
+def _program(python: str) -> bytes:
+    """Return the shell script that starts raftctl.
 
     The script uses environment variables, not options, so that Python processes started by raftctl inherit them."""
     script = f"""#!/bin/sh
 export PYTHONPATH="$(dirname "$(readlink -f "$0")")/lib" PYTHONSAFEPATH=1 PYTHONNOUSERSITE=1
 exec {shlex.quote(python)} -m raftctl "$@"
 """
-    info = tarfile.TarInfo("raftctl")
-    info.mode, info.size = 0o755, len(script)
-    archive.addfile(info, io.BytesIO(script.encode()))
+    return script.encode()
 
 
 @functools.cache
@@ -173,66 +186,3 @@ def _own_files() -> tuple[Path, ...]:
             if path.is_file() and "__pycache__" not in path.parts and left_out.isdisjoint({path, *path.parents})
         )
     )
-
-
-@functools.cache
-def _libraries() -> dict[str, importlib.metadata.Distribution]:
-    """Return the libraries from `libraries.txt` that are installed on this machine.
-
-    A missing library is not an error: only other Python versions need it."""
-    found = {}
-    for name in re.findall(r"(?m)^([\w.-]+)==", LOCK.read_text()):
-        with contextlib.suppress(importlib.metadata.PackageNotFoundError):
-            found[name] = importlib.metadata.distribution(name)
-    return found
-
-
-def _library_files() -> Iterator[tuple[str, Path]]:
-    for distribution in _libraries().values():
-        for file in distribution.files or ():
-            path = Path(str(file.locate()))
-            if ".." not in file.parts and "__pycache__" not in file.parts and path.is_file():
-                yield str(file), path
-
-
-def _fetched(target: TargetPython) -> Path:
-    """Return a directory with the libraries for `target`.
-
-    Downloads them if they are not in the cache. Raises HostError."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "raftctl" / "libraries"
-    key = hashlib.sha256(LOCK.read_bytes()).hexdigest()[:12]
-    directory = cache / f"{_dotted(target.python)}-{target.machine}-{key}"
-    if not directory.exists():
-        cache.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=cache) as parent:
-            draft = Path(parent) / "new"
-            _fetch(target, draft)
-            with contextlib.suppress(OSError):  # another process was faster
-                draft.rename(directory)
-    return directory
-
-
-def _fetch(target: TargetPython, directory: Path) -> None:
-    command = [sys.executable, "-P", "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
-    command += ["--target", str(directory), "--only-binary=:all:", "--implementation", "cp"]
-    command += ["--python-version", _dotted(target.python)]
-    for tag in _GLIBC_TAGS:
-        command += ["--platform", f"{tag}_{target.machine}"]
-    command += ["--no-deps", "--require-hashes", "--requirement", str(LOCK)]
-    environment = os.environ | {"PIP_ROOT_USER_ACTION": "ignore"}
-    try:
-        done = subprocess.run(command, env=environment, capture_output=True, timeout=_PIP_SECONDS, check=False)
-    except subprocess.TimeoutExpired:
-        raise HostError(f"pip did not download raftctl's libraries within {_PIP_SECONDS:g} s") from None
-    if done.returncode != 0:
-        lines = done.stderr.decode(errors="replace").strip().splitlines()
-        said = [line.removeprefix("ERROR: ") for line in lines if line.startswith("ERROR: ")] or lines or ["pip failed"]
-        raise HostError(
-            f"cannot download the libraries for Python {_dotted(target.python)} on {target.machine}",
-            causes=said[-1:],
-            hint=f"run raftctl with Python {_dotted(target.python)} here, or set up a package index that pip can use",
-        )
-
-
-def _dotted(version: tuple[int, ...]) -> str:
-    return ".".join(map(str, version))

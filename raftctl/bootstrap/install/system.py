@@ -10,10 +10,13 @@ from typing import Final
 
 import msgspec
 
+from raftctl import __version__
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.install import mysqld_options, runtime, units
-from raftctl.bootstrap.install.runtime import TargetPython
-from raftctl.hosts.base import Host
+from raftctl.bootstrap.install.wheels import TargetPython, dotted
+from raftctl.hosts import bundle
+from raftctl.hosts.base import BUNDLE_PYTHON, PACKAGE_DIRECTORY, Host
+from raftctl.hosts.bundle import Bundle
 from raftctl.hosts.reach import reach
 from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.model import PYTHON, InventoryHost
@@ -22,14 +25,31 @@ from raftctl.member_files.layout import HostLayout
 CALL_SECONDS: Final = 10.0
 
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
-_READ_PLATFORM: Final = """import json, os, platform, shutil, subprocess, sys
+_READ_PLATFORM: Final = """import glob, json, os, platform, re, shutil, subprocess, sys
 def show(unit, name):
     done = subprocess.run(["systemctl", "show", "-p", name, "--value", unit], stdout=subprocess.PIPE)
     return done.stdout.decode().strip()
+def libc():
+    try:
+        return os.confstr("CS_GNU_LIBC_VERSION") or ""
+    except (OSError, ValueError):
+        said = [subprocess.run([path], stderr=subprocess.PIPE).stderr for path in glob.glob("/lib/ld-musl-*.so.1")]
+        found = re.search("Version ([0-9]+[.][0-9]+)", str(said))
+        return "musl " + found.group(1) if found else ""
+def bundle(path):
+    try:
+        with open(path + "/bundle.json") as file:
+            said = json.load(file)
+        found = dict({key: str(said[key]) for key in ("release", "machine", "glibc")}, path=path)
+    except (OSError, ValueError, KeyError, TypeError):
+        return None
+    return found if re.fullmatch("[0-9][0-9a-z.+]*-[0-9a-f]+", found["release"]) else None
 mysqld, link, *own_units = sys.argv[1:5]
 python, program, oldest = sys.version_info[:2], sys.argv[5], int(sys.argv[6])
 if not shutil.which(program):
     program = sys.executable
+if bundle(os.path.dirname(sys.prefix)):  # this Python is not the host's own
+    python, program = (0, 0), "python3"
 if python < (3, oldest):
     newer = [minor for minor in range(oldest, 40) if shutil.which("python3.%d" % minor)]
     if newer:
@@ -38,11 +58,13 @@ print(json.dumps({
     "python": python,
     "program": program,
     "machine": platform.machine(),
+    "libc": libc(),
+    "bundles": list(filter(None, map(bundle, [sys.argv[7], os.path.dirname(os.path.realpath(link))]))),
     "release": os.path.basename(os.path.dirname(os.path.realpath(link))) if os.path.exists(link) else "",
     "mysqld_unit": show(mysqld, "LoadState"),
     "enabled": [unit for unit in own_units if show(unit, "UnitFileState") == "enabled"],
     "outdated": [unit for unit in (mysqld, *own_units) if show(unit, "NeedDaemonReload") == "yes"],
-    "option_directory": next((path for path in sys.argv[7:] if os.path.isdir(path)), ""),
+    "option_directory": next((path for path in sys.argv[8:] if os.path.isdir(path)), ""),
 }))
 """
 
@@ -52,18 +74,50 @@ class Platform(msgspec.Struct, frozen=True, kw_only=True):
 
     If the default Python is too old and the host has a newer one, `python` and `program` describe that one."""
 
-    python: tuple[int, int]
+    python: tuple[int, int]  # (0, 0) if the host has none of its own
     program: str = PYTHON
     machine: str
     release: str  # the installed raftctl release; "" if there is none
+    damage: str = ""  # why that release does not start; only `try_runtime` finds it
+    libc: str = ""
+    bundles: tuple[Bundle, ...] = ()  # the host's package, then the installed release if that is a bundle
     mysqld_unit: str  # systemd's LoadState
     option_directory: str  # for mysqld's option files; "" if there is none
     enabled: tuple[str, ...] = ()  # raftctl's units that start at boot
     outdated: tuple[str, ...] = ()  # units whose changed files systemd has not read yet
 
     @property
-    def target(self) -> TargetPython:
-        return TargetPython(self.python, self.machine, self.program)
+    def usable_bundles(self) -> list[Bundle]:
+        return [one for one in self.bundles if not one.misfit(self.machine, self.libc)]
+
+    @property
+    def target(self) -> runtime.Target:
+        """What the host is to run: this very program if it can, else its own bundle of the same version."""
+        own, usable = bundle.own_bundle(), self.usable_bundles
+        if own and not own.misfit(self.machine, self.libc):
+            return next((one for one in usable if (one.release, one.path) == (own.release, PACKAGE_DIRECTORY)), own)
+        with_wheels = TargetPython(self.python, self.machine, self.libc, self.program)
+        if not own and self.python >= runtime.PYTHON_MIN:
+            return with_wheels
+        return next((one for one in usable if one.version == __version__), own or with_wheels)
+
+    @property
+    def misfit(self) -> str:
+        """Why `target` cannot run on the host, "" if it may."""
+        if isinstance(target := self.target, Bundle):
+            return target.misfit(self.machine, self.libc)
+        if self.python >= runtime.PYTHON_MIN:
+            return ""
+        needed, found = dotted(runtime.PYTHON_MIN), dotted(self.python) if any(self.python) else "missing"
+        return (
+            f"Python there is {found}, and raftctl needs {needed}. The package of raftctl {__version__} brings its "
+            f"own: run raftctl from it, or install it there. Or install python{needed} with apt-get or dnf"
+        )
+
+    @property
+    def summary(self) -> str:
+        python = "raftctl's own Python" if isinstance(self.target, Bundle) else f"Python {dotted(self.python)}"
+        return ", ".join(filter(None, ["systemd", python, self.machine, self.libc]))
 
     @property
     def option_file(self) -> str:
@@ -83,7 +137,7 @@ class HostFile(msgspec.Struct, frozen=True):
 class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
     """What to install and change on a host with systemd."""
 
-    target: TargetPython | None = None  # install raftctl for this Python
+    target: runtime.Target | None = None  # install this
     files: tuple[HostFile, ...] = ()
     reload: bool = False  # let systemd read its units again
     enable: tuple[str, ...] = ()  # units to start at boot
@@ -98,7 +152,10 @@ class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
     def changes(self) -> list[str]:
         lines = []
         if self.target is not None:
-            lines.append(f"raftctl installed in {runtime.DIRECTORY}/{runtime.release(self.target)}")
+            source = (
+                f", as a copy of {self.target.path}" if isinstance(self.target, Bundle) and self.target.path else ""
+            )
+            lines.append(f"raftctl installed in {runtime.DIRECTORY}/{runtime.release(self.target)}{source}")
         if self.files:
             lines.append(f"files written: {', '.join(file.path for file in self.files)}")
         elif self.reload:
@@ -111,13 +168,38 @@ class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
 def read_platform(machine: Host, host: InventoryHost) -> Platform:
     """Read what is installed on the host. Raises HostError."""
     arguments = [host.mysql_service, runtime.PROGRAM, CONTROLLER_UNIT, WATCHDOG_UNIT]
-    arguments += [machine.python, str(runtime.PYTHON_MIN[1]), *OPTION_DIRECTORIES]
+    arguments += [machine.python, str(runtime.PYTHON_MIN[1]), PACKAGE_DIRECTORY, *OPTION_DIRECTORIES]
     return run_python(machine, _READ_PLATFORM, arguments, Platform)
+
+
+def try_runtime(machine: Host, platform: Platform) -> Platform:
+    """Start on the host what bootstrap would install. Return `platform` with its `damage`. Raises HostError."""
+    target, damage = platform.target, ""
+    if platform.release == runtime.release(target):
+        damage = runtime.start_error(machine, target, f"{runtime.DIRECTORY}/{platform.release}")
+        if not damage:
+            return platform
+    runtime.prepare(machine, target)
+    return msgspec.structs.replace(platform, damage=damage)
+
+
+def recent_python(machine: Host, host: InventoryHost) -> str:
+    """Return a Python on the host that is new enough for raftctl's own modules. Raises HostError."""
+    platform = read_platform(machine, host)
+    if platform.python >= runtime.PYTHON_MIN:
+        return platform.program
+    for one in reversed(platform.usable_bundles):
+        python = f"{one.path}/{BUNDLE_PYTHON}"
+        if machine.run([python, "-I", "-c", ""], timeout=CALL_SECONDS, check=False).status == 0:
+            return python
+    if (own := bundle.own_bundle()) and not platform.misfit:
+        return bundle.lend_python(machine, own)
+    raise bundle.does_not_start(machine, platform.misfit or "its Python is damaged")
 
 
 def unsuitable(host: InventoryHost, platform: Platform) -> str:
     """Return why this host cannot be a member, "" if it can."""
-    if problem := runtime.unsuitable(platform.target):
+    if problem := platform.misfit:
         return problem
     if host.has_mysql and platform.mysqld_unit != "loaded" and "mysql_service" not in host.unnamed:
         return f"systemd cannot load the unit {host.mysql_service}: {platform.mysqld_unit or 'unknown state'}"
@@ -138,7 +220,7 @@ def plan_system(
     names = [CONTROLLER_UNIT, *([WATCHDOG_UNIT] if host.has_mysql else [])]
     files = missing_files(machine, wanted)
     return SystemPlan(
-        target=platform.target if platform.release != runtime.release(platform.target) else None,
+        target=platform.target if platform.damage or platform.release != runtime.release(platform.target) else None,
         files=files,
         reload=bool(files or platform.outdated),
         enable=tuple(name for name in names if name not in platform.enabled),
@@ -192,4 +274,4 @@ def remove(host: InventoryHost, plan: SystemPlan) -> None:
     if plan.is_first:
         link = ["find", runtime.COMMAND, "-lname", runtime.PROGRAM, "-delete"]
         machine.run(link, timeout=CALL_SECONDS, check=False)
-        machine.run(["rm", "-rf", runtime.DIRECTORY], timeout=CALL_SECONDS)
+        runtime.remove(machine)

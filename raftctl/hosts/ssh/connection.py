@@ -22,7 +22,7 @@ from raftctl.inventory.model import SSHAccess, join_address
 CONNECT_SECONDS = 10.0  # applies separately to TCP connect, SSH banner, authentication and opening a channel
 KEEPALIVE_SECONDS = 15
 DEAD_MILLISECONDS = 30_000  # the connection ends if sent data is unacknowledged for this long
-SESSIONS_MAX = 5  # sshd usually allows 10 (MaxSessions); the rest is for `dial_script`
+SESSIONS_MAX = 5  # sshd usually allows 10 (MaxSessions); the rest is for `dial_program`
 
 # paramiko logs the errors that it raises. Without a handler, Python would print these log records to the terminal.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
@@ -35,6 +35,7 @@ class SSHConnection:
         self.transport = transport
         self.user = route.user
         self.sessions = threading.BoundedSemaphore(SESSIONS_MAX)
+        self.pythons: dict[str, str] = {}  # by the inventory's name; one that was sent goes with the connection
 
     def forward(self, host: str, port: int, *, timeout: float) -> paramiko.Channel:
         """Open a stream from the remote host to `host`:`port`. Raises SSHException."""

@@ -1,8 +1,8 @@
 """A host behind SSH.
 
 Commands run in an SSH session, as root through sudo. Files are copied through the standard input and output of such
-commands. The host needs a POSIX shell, GNU coreutils, python3 (for scripts), and sudo without a password unless the
-login is root. SFTP is not used, because sudo does not apply to it."""
+commands. The host needs a POSIX shell, GNU coreutils, and sudo without a password unless the login is root.
+SFTP is not used, because sudo does not apply to it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import select
 import shlex
 import socket
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -21,6 +21,7 @@ import paramiko
 from raftctl import socket_owner
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult, python_command
+from raftctl.hosts.bundle import find_python
 from raftctl.hosts.ssh.connection import SSHConnection, SSHConnections
 from raftctl.inventory.model import PYTHON, SSHAccess
 from raftctl.waiting import Deadline
@@ -88,9 +89,17 @@ class SSHHost:
 
     def __init__(self, name: str, access: SSHAccess, connections: SSHConnections, *, python: str = PYTHON) -> None:
         self.name = name
-        self.python = python
+        self.identity: Hashable = access
+        self._named_python = python
         self._access = access
         self._connections = connections
+
+    @property
+    def python(self) -> str:
+        found = self._connection().pythons
+        if self._named_python not in found:
+            found[self._named_python] = find_python(self, self._named_python)
+        return found[self._named_python]
 
     # --- commands --------------------------------------------------------------------------------------
 
@@ -186,9 +195,12 @@ class SSHHost:
         return self.dial_script(relay, path, unit, what=f"cannot reach {path}", timeout=timeout)
 
     def dial_script(self, script: str, *arguments: str, what: str, timeout: float) -> socket.socket:
+        return self.dial_program(python_command(self.python, script, *arguments), what=what, timeout=timeout)
+
+    def dial_program(self, argv: Sequence[str], *, what: str, timeout: float) -> socket.socket:
         deadline = Deadline(timeout)
         connection = self._connection()
-        command = shlex.join([*self._prefix(connection), *python_command(self.python, script, *arguments)])
+        command = shlex.join([*self._prefix(connection), *argv])
         with self._translated(what):
             channel = connection.transport.open_session(timeout=deadline.left)
             channel.settimeout(deadline.left)

@@ -129,7 +129,7 @@ def test_bootstrap_copies_only_urls_that_apprise_understands_and_takes_them_back
 
 
 def test_the_package_for_hosts_sends_without_other_libraries(tmp_path) -> None:
-    target = runtime.TargetPython(sys.version_info[:2], platform.machine())
+    target = runtime.TargetPython(sys.version_info[:2], platform.machine(), " ".join(platform.libc_ver()))
     runtime.install(LocalHost("db1"), target, directory=str(tmp_path))
     environment = {"PYTHONPATH": str(tmp_path / runtime.release(target) / "lib")}
     with a_webhook() as hook, a_mail_sink() as sink:

@@ -24,7 +24,7 @@ from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.up import create_application
 from raftctl.secret import Secret
 from tests.support.cluster_logs import Readers, commands, watched
-from tests.support.container_image import BARE_IMAGE, BASE, CALL_SECONDS, IMAGE, docker, is_there, make_images
+from tests.support.container_image import BASE, CALL_SECONDS, IMAGE, docker, is_there, make_images
 from tests.support.hosts.layouts import DEBIAN, ROOT_PASSWORD, Layout, image_of, mysql_8_0
 from tests.support.program import run_program
 from tests.support.programs.sshd import make_key
@@ -56,10 +56,10 @@ def _skip(why: str) -> None:
     pytest.skip(why)
 
 
-def require_images(*, bare: bool = False) -> None:
+def require_images(*, also: str = IMAGE) -> None:
     if shutil.which("debootstrap") is None and not is_there(BASE):
         _skip("debootstrap, which makes the hosts' image, is not here")
-    make_images(bare=bare)
+    make_images(also=also)
 
 
 def _remove_leftovers(subnet: str) -> None:
@@ -293,7 +293,7 @@ def container_hosts(
     layouts: Mapping[str, Layout] | None = None,
 ) -> Iterator[ContainerHosts]:
     require_engine()
-    require_images(bare=image == BARE_IMAGE)
+    require_images(also=image)
     if any(layout.is_8_0 for layout in (layouts or {}).values()) and mysql_8_0() is None:
         pytest.skip("MySQL 8.0 is not here: run `make server MYSQL=8.0`, or set RAFTCTL_TEST_MYSQL_8_0")
     hosts = ContainerHosts(directory, subnet=subnet, layouts=layouts)

@@ -14,12 +14,13 @@ import pytest
 import raftctl
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.install import runtime
-from raftctl.bootstrap.install.runtime import TargetPython
-from raftctl.bootstrap.install.system import read_platform
+from raftctl.bootstrap.install.system import Platform, read_platform
+from raftctl.bootstrap.install.wheels import TargetPython
+from raftctl.hosts import scratch
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.load import parse_inventory
 
-HERE = TargetPython((sys.version_info[0], sys.version_info[1]), platform.machine())
+HERE = TargetPython((sys.version_info[0], sys.version_info[1]), platform.machine(), " ".join(platform.libc_ver()))
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +39,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory, foreign: Path) -> Path:
     with contextlib.chdir(foreign):
         for _ in range(2):
             runtime.install(LocalHost("db1"), HERE, directory=str(directory))
+    scratch.remove_all()
     return directory
 
 
@@ -87,8 +89,12 @@ def compiled_and_sources(package: Path) -> tuple[set[Path], set[Path]]:
 
 def test_each_python_version_and_processor_has_its_own_release() -> None:
     assert runtime.release(HERE) == runtime.release(HERE)
-    others = [TargetPython((3, HERE.python[1] + 1), HERE.machine), TargetPython(HERE.python, "aarch64")]
-    assert len({runtime.release(target) for target in [HERE, *others]}) == 3
+    others = [
+        TargetPython((3, HERE.python[1] + 1), HERE.machine, HERE.libc),
+        TargetPython(HERE.python, "aarch64", HERE.libc),
+        TargetPython(HERE.python, HERE.machine, "musl 1.2"),
+    ]
+    assert len({runtime.release(target) for target in [HERE, *others]}) == 4
 
 
 def test_a_newer_python_beside_the_usual_one_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,12 +108,13 @@ def test_a_newer_python_beside_the_usual_one_is_found(tmp_path: Path, monkeypatc
     inventory = parse_inventory(f"orders: {{vars: {{raftctl: }}, hosts: {{db1: {{{variables}}}}}}}".encode())
     host = inventory.cluster().host("db1")
     machine = LocalHost("db1", python=host.python)
-    assert read_platform(machine, host).target == TargetPython(HERE.python, HERE.machine, sys.executable)
+    assert read_platform(machine, host).target == TargetPython(HERE.python, HERE.machine, HERE.libc, sys.executable)
     monkeypatch.setattr(runtime, "PYTHON_MIN", (3, usual + 1))
     newer = read_platform(machine, host).target
-    assert newer == TargetPython((3, usual + 2), HERE.machine, str(tmp_path / f"python3.{usual + 2}"))
+    assert newer == TargetPython((3, usual + 2), HERE.machine, HERE.libc, str(tmp_path / f"python3.{usual + 2}"))
 
 
 @pytest.mark.parametrize(("version", "is_suitable"), [((3, 9), False), ((3, 11), True), ((3, 14), True)])
 def test_old_python_versions_are_refused(version: tuple[int, int], is_suitable: bool) -> None:
-    assert (runtime.unsuitable(TargetPython(version, "x86_64")) == "") is is_suitable
+    found = Platform(python=version, machine="x86_64", release="", mysqld_unit="", option_directory="")
+    assert (found.misfit == "") is is_suitable

@@ -72,13 +72,13 @@ def test_the_script_that_writes_over_ssh_syncs_in_the_same_order(tmp_path: Path)
 
 
 def test_an_installed_program_is_synced_before_and_after_it_becomes_current(tmp_path: Path) -> None:
-    (tmp_path / "raftctl").write_text("the program\n")
-    package = LocalHost("db1").run(["tar", "-cz", "-C", str(tmp_path), "raftctl"], timeout=60).stdout
+    (staged := tmp_path / "staged").mkdir()
+    (staged / "raftctl").write_text("the program\n")
     arguments, show = (
-        (f"{tmp_path}/opt", "1.1.0-abc", "true"),
+        (f"{tmp_path}/opt", "1.1.0-abc", "true", str(staged)),
         f"cat {tmp_path}/opt/raftctl 2>/dev/null || echo no link",
     )
-    seen = run_script(runtime._INSTALL, *arguments, data=package, sync=show, directory=tmp_path)
+    seen = run_script(runtime._INSTALL, *arguments, data=b"", sync=show, directory=tmp_path)
     assert seen == ["no link", "the program"]
 
 
