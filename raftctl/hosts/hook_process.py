@@ -80,7 +80,13 @@ def _file_with(text: str) -> int:
     """Return a file in memory. Writing to a pipe would block if the program does not read it."""
     if not text:
         return subprocess.DEVNULL
-    descriptor = os.memfd_create("stdin")
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("stdin")
+    else:  # a Python for glibc 2.17, as in the packages
+        import tempfile
+
+        with tempfile.TemporaryFile(dir="/dev/shm") as file:
+            descriptor = os.dup(file.fileno())
     os.pwrite(descriptor, text.encode(), 0)
     return descriptor
 
