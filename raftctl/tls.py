@@ -17,19 +17,30 @@ FilePath = str | PathLike[str]
 _ROUNDS_MAX: Final = 10  # for a handshake in memory
 _NOT_YET_VALID: Final = 9  # OpenSSL's X509_V_ERR_* codes; these two can also refer to the CA's certificate
 _HAS_EXPIRED: Final = 10
+UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)  # the codes which say that no trusted CA has signed a certificate
 _COMMON_NAME_MAX: Final = 64
 _CUT: Final = "..."  # no member's name ends like this
 BACKDATED_SECONDS: Final = 86400  # a certificate is valid from this long before it was issued, because clocks differ
-OPERATOR: Final = "raftctl operator"  # contains a space, so no member can have this name
+ADMINISTRATOR: Final = "raftctl operator"  # as existing certificates have it. No member's name has a space
+_HOLDER: Final = "raftctl access "  # stands before the name of a viewer or an operator
 
 
 class Subject(NamedTuple):
     """The owner of a certificate.
 
-    For a member: its name and the unique id of its host. For an administrator: the name is the constant OPERATOR."""
+    For a member: its name and the unique id of its host. The administrator has the name ADMINISTRATOR."""
 
     name: str
     uid: str = ""
+
+    @classmethod
+    def of_credential(cls, holder: str, uid: str) -> Subject:
+        return cls(_HOLDER + holder, uid)
+
+    @property
+    def holder(self) -> str | None:
+        """The name of the viewer or operator, None for any other certificate."""
+        return self.name.removeprefix(_HOLDER) if self.name.startswith(_HOLDER) else None
 
 
 class Certificate(NamedTuple):
@@ -66,6 +77,16 @@ def client_context(ca: FilePath, cert: FilePath | None = None, key: FilePath | N
 def common_name(name: str) -> str:
     """Return the common name for a certificate. If `name` does not fit, it must be the first alternative name."""
     return name if len(name) <= _COMMON_NAME_MAX else name[: _COMMON_NAME_MAX - len(_CUT)] + _CUT
+
+
+def authority_name(cluster: str) -> str:
+    return f"raftctl CA {cluster}"[:_COMMON_NAME_MAX]
+
+
+def is_authority_of(ca: FilePath, cluster: str) -> bool:
+    """Whether the file has a CA that was made for a cluster of this name. Raises UsageError."""
+    wanted = (("commonName", authority_name(cluster)),)
+    return any(found["subject"] == (wanted,) for found in client_context(ca).get_ca_certs())
 
 
 def peer_subject(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> Subject | None:

@@ -16,7 +16,7 @@ from raftctl.cli.main import app
 from raftctl.cluster.facts import FaultTolerance, VipReport
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import SemiSync
-from raftctl.cluster.request_bodies import PauseRequest, SettingsRequest
+from raftctl.cluster.request_bodies import PauseRequest, RevokeRequest, SettingsRequest
 from raftctl.cluster.state import Engine, Member, MemberRole
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
@@ -57,6 +57,10 @@ _PATHS: Final = {
     "/v1/pause": "stop automatic failover, for `seconds` or without an end",
     "/v1/resume": "allow automatic failover again",
     "/v1/settings": "replace the settings of the cluster",
+    "/v1/access": "the credentials of viewers and operators",
+    "/v1/access/grant": "for `raftctl access grant`: accept a credential",
+    "/v1/access/revoke": "revoke a credential",
+    "/v1/access/recovered": "for `raftctl access recover`: note it in the history",
     "/v1/commands/init": "for `raftctl bootstrap`: create the cluster",
     "/v1/pre-stop": "for the host itself: make another member the primary before this mysqld stops",
     "/v1/introduce": "for a host that was added while this one was off: accept its Raft messages if there is no leader",
@@ -158,8 +162,9 @@ def _requirement(by_engine: dict[Engine, Requirement]) -> str:
 def api() -> str:
     text = """# API
 
-Each controller answers HTTPS on port 8008. Its certificate is from the cluster's own authority (`ca.crt`). Changes
-need the operator's certificate. All three files are in `.raftctl/CLUSTER/` beside the inventory:
+Each controller answers HTTPS on port 8008. Its certificate is from the cluster's own authority (`ca.crt`). Most
+requests need a client certificate. The administrator has all three files in `.raftctl/CLUSTER/` beside the inventory,
+[a viewer or an operator](../operate/security.md#viewers-and-operators) in the directory of the credential:
 
 ```
 curl --cacert ca.crt --cert client.crt --key client.key https://192.0.2.11:8008/v1/status
@@ -168,7 +173,8 @@ curl --cacert ca.crt --cert client.crt --key client.key https://192.0.2.11:8008/
 Only the leader carries out a change. Another controller answers 503 with `leader` and `api`, the leader's name and
 address. A refused request gets 409, with `reason` and `text`. `causes` has the parts of
 that text, if the planner refused. `?dry_run=1` shows the plan of the
-requests marked *plan*.
+requests marked *plan*. A missing, revoked or expired certificate gets 401, and one with too few rights 403. An
+operator's `by` is ignored, and `accept_data_loss` is for the administrator.
 
 | request | who may send it | does | JSON body |
 |---|---|---|---|
@@ -181,12 +187,12 @@ requests marked *plan*.
     for method, path in sorted(known, key=lambda one: list(_PATHS).index(one[1])):
         if method in ("GET", "POST"):
             does = _PATHS[path] + (" (*plan*)" if path in PLANNED else "")
-            text += f"| `{method} {path}` | {_who(path)} | {does} | {_body(path)} |\n"
+            text += f"| `{method} {path}` | {_who(method, path)} | {does} | {_body(path)} |\n"
     return text
 
 
-def _who(path: str) -> str:
-    allowed = authority.MAY_CALL.get(path, authority.OPERATOR_ONLY)
+def _who(method: str, path: str) -> str:
+    allowed = authority.may_call(method, path)
     if allowed == authority.EVERYBODY:
         return "everybody"
     return ", ".join(sorted(caller.value for caller in allowed)).replace("own-host", "the host itself")
@@ -194,7 +200,7 @@ def _who(path: str) -> str:
 
 def _body(path: str) -> str:
     others = {"/v1/pause": PauseRequest, "/v1/resume": PauseRequest, "/v1/settings": SettingsRequest}
-    kind: Any = {**PLANNED, **others}.get(path)
+    kind: Any = {**PLANNED, **others, "/v1/access/revoke": RevokeRequest}.get(path)
     if kind is None:
         return ""
     return ", ".join(f"`{field}`" for field in kind.__struct_fields__)

@@ -15,7 +15,7 @@ from raftctl.checksum.members import Disturbed, Limits, Members, OutOfTime, Role
 from raftctl.checksum.report import Gap, Reason, Report, Result, cure
 from raftctl.checksum.table import TableComparison
 from raftctl.client.cluster import Cluster
-from raftctl.client.lookup import require_operator
+from raftctl.client.lookup import require_administrator
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
 from raftctl.client.wording import count
 from raftctl.cluster.facts import MySQLState
@@ -38,7 +38,7 @@ def compare_cluster(
 ) -> Report:
     """Compare the members with the DBA's login. Raises RaftctlError if the comparison cannot begin."""
     inventory = cluster.inventory
-    require_operator(inventory)
+    require_administrator(inventory)
     password = admin_secret(inventory.admin)
     now = cluster.require_quorum()
     known = [row.name for row in now.members]

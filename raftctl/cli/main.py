@@ -14,7 +14,7 @@ import typer
 
 from raftctl import __version__
 from raftctl.cli.app import App, Group
-from raftctl.cli.commands import backup, config, controller, generate, member, notify, rotate
+from raftctl.cli.commands import access, backup, config, controller, generate, member, notify, rotate
 from raftctl.cli.commands.bootstrap import bootstrap, doctor, playbooks
 from raftctl.cli.commands.change_primary import failover, switchover
 from raftctl.cli.commands.check import CheckCommand, check, unknown
@@ -132,6 +132,7 @@ app.command("doctor")(doctor)
 app.command("playbooks")(playbooks)
 app.command("inventory")(inventory)
 _GROUPS = {
+    "access": access,
     "backup": backup,
     "config": config,
     "generate": generate,

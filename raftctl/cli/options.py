@@ -16,6 +16,7 @@ import contextlib
 import copy
 import dataclasses
 import inspect
+import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -25,10 +26,16 @@ import typer
 
 from raftctl.cli.app import COMMON, Output
 from raftctl.cli.views import advised, render
-from raftctl.client.selection import Selection, Via
+from raftctl.client.selection import CREDENTIALS_VARIABLE, Selection, Via
 from raftctl.errors import RaftctlError
 
 CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its module depends on the typer version
+
+# What a credential allows. All else is for the administrator.
+FOR_VIEWERS = ("status", "check", "history", "explain", "web", "member list", "config show", "generate")
+FOR_OPERATORS = ("switchover", "failover", "pause", "resume", "member drain", "member undrain")
+WITHOUT_CREDENTIAL = ("inventory", "playbooks", "sandbox")
+_ADMINISTRATORS_OPTIONS = {"accept_data_loss": "--accept-data-loss", "region": "--region"}
 
 
 def clusters(ctx: typer.Context) -> list[str]:
@@ -137,6 +144,8 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
     def run(ctx: typer.Context, **given: Any) -> None:
         ctx.obj = merge(ctx.obj, **{name: given.pop(name) for name in _COMMON})
         advised.remember(ctx.obj.inventory, ctx.obj.cluster)
+        if CREDENTIALS_VARIABLE in os.environ and ctx.invoked_subcommand is None:
+            _require_role(ctx.command_path.removeprefix(f"{ctx.find_root().command_path} "), given)
         command(ctx.obj, **given)
 
     own = list(inspect.signature(command, eval_str=True).parameters.values())[1:]
@@ -158,6 +167,21 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
     run.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     run.__annotations__ = {p.name: p.annotation for p in parameters}
     return run
+
+
+def _require_role(command: str, given: dict[str, Any]) -> None:
+    """Refuse a command that the credential does not allow, before it can use this machine's SSH keys or files."""
+    from raftctl.client.credential import expiry_warning, named_grant
+    from raftctl.cluster.state import AccessRole
+
+    names = {command, command.partition(" ")[0]}
+    if names & {"check", *WITHOUT_CREDENTIAL} or (grant := named_grant()) is None:  # `check` reports in its own way
+        return
+    if names.isdisjoint(FOR_VIEWERS):
+        what = " ".join([command, *(flag for name, flag in _ADMINISTRATORS_OPTIONS.items() if given.get(name))])
+        grant.require(AccessRole.OPERATOR if what in FOR_OPERATORS else None, f'"{what}"')
+    if warning := expiry_warning():
+        render.line(warning, "yellow", label="warning: ", file=sys.stderr)
 
 
 def merge(before: Options | None, **after: Any) -> Options:

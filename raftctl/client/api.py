@@ -38,6 +38,8 @@ LEADER_SECONDS = 5.0  # keep asking for the leader this long: an election takes 
 ASK_AGAIN_SECONDS = 0.1
 ANSWER_BYTES_MAX = 16 << 20
 UNKNOWN_MEMBER = "unknown-member"  # a value of planner.refusal.Reason
+HUNG_UP = "hung-up"  # the controller has ended the connection instead of an answer
+UNTRUSTED = "untrusted"  # its certificate is from another CA
 
 _EXPIRED_ALERT = "ALERT_CERTIFICATE_EXPIRED"
 _BAD_CERTIFICATE_ALERT = "ALERT_BAD_CERTIFICATE"  # OpenSSL's alert for a certificate that is not yet valid
@@ -52,12 +54,16 @@ class Answer(NamedTuple):
 class CallError(Exception):
     """A call got no usable answer.
 
-    If `sent`, the request may have been carried out anyway. `reason`: that of the controller, if it has refused."""
+    If `sent`, the request may have been carried out anyway. `reason`: that of the controller, if it has refused,
+    or HUNG_UP or UNTRUSTED. `position`: how far its log has come, if it has refused a credential."""
 
-    def __init__(self, message: str, *, sent: bool = False, reason: str = "") -> None:
+    def __init__(
+        self, message: str, *, sent: bool = False, reason: str = "", position: tuple[int, int] = (0, 0)
+    ) -> None:
         super().__init__(message)
         self.sent = sent
         self.reason = reason
+        self.position = position
 
 
 class ApiRefusal(msgspec.Struct, frozen=True):
@@ -70,6 +76,7 @@ class ApiRefusal(msgspec.Struct, frozen=True):
     hint: str = ""
     leader: str = ""
     causes: tuple[str, ...] = ()
+    position: tuple[int, int] = (0, 0)
 
 
 class NoCertificatesError(UsageError):
@@ -92,7 +99,7 @@ class ApiClient:
 
     @classmethod
     def from_directory(cls, directory: Path, *, dial: Dial | None = None) -> ApiClient:
-        """Create a client with the operator's certificates from `raftctl bootstrap`.
+        """Create a client with the certificates in the directory.
 
         Raises UsageError, or NoCertificatesError if there are none."""
         key = directory / "client.key"
@@ -158,7 +165,7 @@ class ApiClient:
         answer = self.call(member, "GET", path, timeout=timeout)
         if answer.status != http.HTTPStatus.OK:
             refusal = _refusal(answer)
-            raise CallError(refusal.text, reason=refusal.reason)
+            raise CallError(refusal.text, reason=refusal.reason, position=refusal.position)
         return decode(answer.body, kind)
 
     def post(self, members: Mapping[str, Member], path: str, body: object, timeout: float) -> dict[str, Any]:
@@ -253,9 +260,9 @@ class ApiClient:
             except ssl.SSLError as error:
                 # With TLS 1.3 a server rejects our certificate after our side of the handshake, and reads no request.
                 refused = (error.reason or "").endswith((_EXPIRED_ALERT, _BAD_CERTIFICATE_ALERT, _UNKNOWN_CA_ALERT))
-                raise CallError(_reason(error, timeout), sent=not refused) from None
+                raise CallError(_reason(error, timeout), sent=not refused, reason=_kind(error)) from None
             except (OSError, http.client.HTTPException) as error:
-                raise CallError(_reason(error, timeout), sent=sent) from None
+                raise CallError(_reason(error, timeout), sent=sent, reason=_kind(error)) from None
             if self.keeps and connection.sock and place not in self._idle:
                 undo.pop_all()
                 self._idle[place] = connection
@@ -271,7 +278,7 @@ class ApiClient:
                 plain.settimeout(timeout)
                 secure = undo.enter_context(context.wrap_socket(plain, server_hostname=member.name))
             except (OSError, HostError) as error:
-                raise CallError(_reason(error, timeout)) from None
+                raise CallError(_reason(error, timeout), reason=_kind(error)) from None
             undo.pop_all()
         connection.sock = secure
         return connection
@@ -354,6 +361,12 @@ def _refused(answer: Answer) -> RaftctlError:
     if len(refusal.causes) > 1:
         return RefusedError("the cluster refused the request", reason=refusal.reason, causes=refusal.causes, hint=hint)
     return RefusedError(refusal.text, reason=refusal.reason, hint=hint)
+
+
+def _kind(error: Exception) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return UNTRUSTED if error.verify_code in tls.UNKNOWN_ISSUER else ""
+    return HUNG_UP if isinstance(error, ssl.SSLError | ConnectionResetError | BrokenPipeError) else ""
 
 
 def _reason(error: Exception, timeout: float) -> str:

@@ -13,13 +13,22 @@ from typing import Any, TypeVar
 import msgspec
 
 from raftctl import tls
+from raftctl.client import refusals
 from raftctl.client.api import ApiClient, CallError, NoCertificatesError, in_parallel
+from raftctl.client.credential import ASK_AGAIN, CredentialError
 from raftctl.client.dial import dial_from_host
-from raftctl.client.known_servers import known_servers, with_known_ports
-from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters, require_operator
+from raftctl.client.known_servers import known_members, known_servers, with_known_ports
+from raftctl.client.lookup import (
+    GrantedCluster,
+    OwnCluster,
+    has_inventory,
+    known_cluster,
+    known_clusters,
+    require_administrator,
+)
 from raftctl.client.selection import Selection, Via
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import Member, MemberRole, ServerCertificate
+from raftctl.cluster.state import AccessRole, Member, MemberRole, ServerCertificate
 from raftctl.errors import NoQuorumError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 from raftctl.status.build import build_status
@@ -51,6 +60,7 @@ class Cluster:
         self._direct = direct
         self._tunnelled = tunnelled
         self.api = tunnelled if tunnelled and via is Via.SSH else direct
+        self._errors: dict[str, CallError] = {}  # of the last direct round
 
     @property
     def name(self) -> str:
@@ -140,13 +150,31 @@ class Cluster:
 
     def post(self, now: ClusterStatus, path: str, body: object, timeout: float) -> dict[str, Any]:
         """POST to the leader, directly or through SSH. If one way fails, try the other."""
-        require_operator(self.inventory)
+        self._require_right_to_change()
         members, deadline = self.in_order(now), Deadline(timeout)
         *ways, last = self._ways(timeout)
         for way in ways:
             with contextlib.suppress(NoQuorumError):  # the request changed nothing, so try the next route
                 return way.post(members, path, body, timeout)
         return last.post(members, path, body, max(MEMBER_SECONDS, deadline.left))
+
+    def _require_right_to_change(self) -> None:
+        require_administrator(self.inventory)
+
+    def require_trust(self, now: ClusterStatus) -> None:
+        """Raise CredentialError if no controller has answered because of the administrator's certificate."""
+        if self._errors and has_inventory(self.inventory) and not any(row.raft.state for row in now.members):
+            hint = "copy the directory from where the CA was last replaced; `raftctl doctor` checks the certificates"
+            self._require_tls(self._errors, self.inventory.members(), MEMBER_SECONDS, hint)
+
+    def _require_tls(
+        self, errors: Mapping[str, CallError], members: Mapping[str, Member], seconds: float, hint: str
+    ) -> None:
+        directory = self.inventory.credentials
+        if causes := refusals.by_tls(errors, members, directory / "ca.crt", seconds):
+            raise CredentialError(
+                f"{self.name} does not accept the credential in {directory}", causes=causes, hint=hint
+            )
 
     def ask(self, member: Member, timeout: float) -> MemberFacts:
         """Ask one controller for its status (`GET /v1/member`). Raises CallError."""
@@ -167,14 +195,9 @@ class Cluster:
         """Ask the controllers of `members`. If the answers name more members, ask those too.
 
         Each of the two rounds may take `timeout` seconds."""
-
-        def ask(member: Member) -> Answer:
-            try:
-                return api.get(member, "/v1/member", timeout, MemberFacts)
-            except CallError as error:
-                return DirectAnswer(None, str(error), awaits_restore=True) if error.reason == RESTORING else str(error)
-
-        answers: dict[str, Answer] = in_parallel(members, ask, timeout)
+        answers, errors = _ask_each(api, members, timeout)
+        if api is self._direct:
+            self._errors = errors
         added = {
             name: member
             for answer in list(answers.values())
@@ -182,7 +205,7 @@ class Cluster:
             for name, member in answer.state.members.items()
             if name not in members
         }
-        return answers | in_parallel(added, ask, timeout)
+        return answers | _ask_each(api, added, timeout)[0]
 
     def _ask_mysql(
         self,
@@ -214,6 +237,79 @@ class Cluster:
         return found
 
 
+class _ByCredential(Cluster):
+    """The cluster as a viewer or an operator reaches it: only at the controllers' API. Raises CredentialError."""
+
+    def __init__(self, inventory: GrantedCluster) -> None:
+        inventory.grant.require_unexpired()
+        try:
+            client = ApiClient.from_directory(inventory.credentials)
+        except UsageError as error:
+            hint = f"copy the whole directory again, and give its files the mode 0600; or {ASK_AGAIN}"
+            raise CredentialError("cannot use the credential", causes=[error], hint=hint) from None
+        super().__init__(inventory, Via.API, direct=client, tunnelled=None)
+        self._grant, self._members = inventory.grant, inventory.members()
+
+    def status(self, timeout: float | None = None) -> ClusterStatus:
+        """Like `Cluster.status`. The log says who the members are: nobody keeps a credential's list up to date."""
+        self._grant.require_unexpired()
+        seconds, members = self._round_seconds(self.api, timeout, 1), self._members
+        answers, errors = _ask_each(self.api, members, seconds)
+        if (newest := _newest(answers)) and newest.state.members:
+            asked = {name: one.api for name, one in members.items()}
+            members = newest.state.members | (self.inventory.members() if has_inventory(self.inventory) else {})
+            others = {name: one for name, one in members.items() if asked.get(name) != one.api}
+            more_answers, more_errors = _ask_each(self.api, others, seconds)
+            answers = {name: answer for name, answer in (answers | more_answers).items() if name in members}
+            errors = {name: error for name, error in errors.items() if name not in others} | more_errors
+        if why := refusals.by_the_log(errors, _newest(answers)):
+            raise CredentialError(why, hint=ASK_AGAIN)
+        now = build_status(members=members, answers=answers, cluster=self.name)
+        if now.health is Health.CRITICAL:  # it may only seem so, because controllers do not talk to this machine
+            self._require_tls(errors, members, seconds, ASK_AGAIN)
+        if now.quorum.ok and members != self._members:
+            self._members = members
+            if not has_inventory(self.inventory):
+                known_members(self.inventory.credentials, members)
+        return now
+
+    def require_trust(self, now: ClusterStatus) -> None:
+        """`status` has done that."""
+
+    def fetch_all(self, path: str, timeout: float | None, kind: type[T]) -> dict[str, T | str]:
+        seconds = timeout and timeout / 2
+        return self.api.fetch_all(self.in_order(self.status(seconds)), path, seconds or _ROUNDS * MEMBER_SECONDS, kind)
+
+    def in_order(self, now: ClusterStatus) -> dict[str, Member]:
+        return {name: self._members.get(name, member) for name, member in super().in_order(now).items()}
+
+    def _require_right_to_change(self) -> None:
+        self._grant.require(AccessRole.OPERATOR, "a change")
+
+
+def _ask_each(
+    api: ApiClient, members: Mapping[str, Member], timeout: float
+) -> tuple[dict[str, Answer], dict[str, CallError]]:
+    """Return each controller's answer, and the errors behind those that are none."""
+
+    def ask(member: Member) -> MemberFacts | CallError:
+        try:
+            return api.get(member, "/v1/member", timeout, MemberFacts)
+        except CallError as error:
+            return error
+
+    def answer(error: CallError) -> Answer:
+        return DirectAnswer(None, str(error), awaits_restore=True) if error.reason == RESTORING else str(error)
+
+    found: dict[str, MemberFacts | CallError | str] = in_parallel(members, ask, timeout)
+    errors = {name: one for name, one in found.items() if isinstance(one, CallError)}
+    return {name: answer(one) if isinstance(one, CallError) else one for name, one in found.items()}, errors
+
+
+def _newest(answers: Mapping[str, Answer]) -> MemberFacts | None:
+    return max((one for one in answers.values() if isinstance(one, MemberFacts)), key=refusals.position, default=None)
+
+
 def _no_quorum(now: ClusterStatus) -> NoQuorumError:
     missing = {row.name: row for row in now.members if row.raft.state is None and row.is_voter}
     causes = [issue.text for issue in now.issues if issue.code is IssueCode.NO_QUORUM]
@@ -240,6 +336,12 @@ def open_cluster(options: Selection) -> Cluster:
 
 
 def _open(inventory: ClusterInventory, via: Via) -> Cluster:
+    if isinstance(inventory, GrantedCluster):
+        if via not in (Via.AUTO, Via.API):
+            raise UsageError(
+                f"--via {via} is for the administrator: a credential opens only the API", hint="omit --via"
+            )
+        return _ByCredential(inventory)
     if isinstance(inventory, OwnCluster):
         if via is Via.SSH:
             raise UsageError("--via ssh needs the inventory, and this host has none", hint="omit --via ssh")
@@ -254,11 +356,12 @@ def _open(inventory: ClusterInventory, via: Via) -> Cluster:
     )
 
 
-def status_of_all(options: Selection) -> Callable[[], list[ClusterStatus]]:
+def status_of_all(options: Selection, *, requires_trust: bool = False) -> Callable[[], list[ClusterStatus]]:
     """Return a function that fetches the status of the selected clusters, worst first.
 
     A cluster gets the status "quorum unknown" if it was never bootstrapped or its local files are invalid.
-    If only one cluster is selected, invalid files raise UsageError instead."""
+    If only one cluster is selected, invalid files raise UsageError instead. With `requires_trust`, so does an
+    administrator's certificate that the controllers reject; otherwise the status shows what MySQL tells."""
     found = known_clusters(options)
     tolerated = NoCertificatesError if len(found) == 1 else UsageError
     clusters = [open_if_possible(one, options, tolerated) for one in found]
@@ -266,7 +369,12 @@ def status_of_all(options: Selection) -> Callable[[], list[ClusterStatus]]:
     def ask(cluster: Cluster | ClusterStatus) -> ClusterStatus:
         if isinstance(cluster, ClusterStatus):
             return cluster
-        return cluster.status(options.timeout) if len(clusters) == 1 else cluster.overview(options.timeout)
+        if len(clusters) > 1:
+            return cluster.overview(options.timeout)
+        now = cluster.status(options.timeout)
+        if requires_trust:
+            cluster.require_trust(now)
+        return now
 
     def ask_all() -> list[ClusterStatus]:
         with ThreadPoolExecutor(max_workers=_CLUSTERS_AT_ONCE) as pool:

@@ -1,7 +1,7 @@
 """The TLS certificates and ports of the members' mysqlds, as the controllers reported them.
 
 raftctl sends a password only to a mysqld whose certificate it knows. `--via direct` asks no controller, so it reads the
-certificates from `servers.json` in the operator's directory."""
+certificates from `servers.json` in the administrator's directory. Members and revocations are remembered likewise."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from raftctl.client.credential import MEMBERS_FILE, are_usable
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import ClusterState, ServerCertificate
+from raftctl.cluster.state import ClusterState, Member, ServerCertificate
 from raftctl.errors import HostError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.model import MYSQL_PORT, ClusterInventory, mysql_ports
@@ -23,6 +24,8 @@ T = TypeVar("T")
 
 FILE: Final = "servers.json"
 PORTS_FILE: Final = "ports.json"
+REVOKED_FILE: Final = "revoked.json"
+REVOKED_MAX: Final = 1000  # the newest; they must fit into one log entry
 
 
 def known_servers(directory: Path, answers: Iterable[object]) -> dict[str, ServerCertificate]:
@@ -43,6 +46,21 @@ def with_known_ports(cluster: ClusterInventory, answers: Iterable[object] = ()) 
     told = [mysql_ports(state.members) for state in _newest_first(answers) if state.members]
     ports = {name: port for name, port in told[0].items() if port != MYSQL_PORT} if told else None
     return cluster.with_ports(_remembered(cluster.credentials / PORTS_FILE, dict[str, int], ports))
+
+
+def known_members(directory: Path, new: dict[str, Member] | None = None) -> dict[str, Member]:
+    """Return the members that a credential has last seen, and try to save `new`. So it outlasts its first members."""
+    found = _remembered(directory / MEMBERS_FILE, dict[str, Member], new)
+    return found if are_usable(found) else {}
+
+
+def revoked_here(directory: Path) -> tuple[str, ...]:
+    """Return the uids of the credentials that were revoked with this directory. A survivor's log may lack that."""
+    return tuple(_remembered(directory / REVOKED_FILE, dict[str, bool], None))[-REVOKED_MAX:]
+
+
+def remember_revoked(directory: Path, uid: str) -> None:
+    _remembered(directory / REVOKED_FILE, dict[str, bool], dict.fromkeys([*revoked_here(directory), uid], True))
 
 
 def _newest_first(answers: Iterable[object]) -> list[ClusterState]:

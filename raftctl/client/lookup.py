@@ -1,27 +1,36 @@
 """Find the clusters that a command works on.
 
 The inventory lists the clusters. A member's host usually has no inventory, so a command on that host uses the
-controller's configuration and certificate. With that certificate, a command can read everything but change nothing."""
+controller's configuration and certificate. With that certificate, a command can read everything but change nothing.
+A viewer or an operator needs no inventory either: the credential lists the members."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import asdict, replace
+
 from raftctl.client.api import split_address
-from raftctl.client.selection import Selection
+from raftctl.client.credential import FILE, CredentialError, Grant, named_directory, named_grant
+from raftctl.client.known_servers import known_members
+from raftctl.client.selection import CREDENTIALS_VARIABLE, Selection
 from raftctl.cluster.state import DEFAULT_ENGINE, Member, Settings
 from raftctl.errors import UsageError
 from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY
 from raftctl.inventory import model
+from raftctl.inventory.groups import OtherFileError
 from raftctl.inventory.load import find_inventory, load_inventory
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, SSHAccess
 from raftctl.member_files import config as controller
+from raftctl.tls import is_authority_of
 
 UNIT: Final = Path(UNIT_DIRECTORY, CONTROLLER_UNIT)
-_NEEDS_OPERATOR: Final = "this needs the inventory and the operator's certificate, and there are none on this host"
+_NO_RIGHTS: Final = "this needs the inventory and the administrator's certificate, and there are none on this host"
 _WHERE: Final = (
     "run it on the machine where you ran `raftctl bootstrap`, or give an inventory with -i (docs/operate/security.md)"
 )
@@ -37,9 +46,51 @@ class OwnCluster(ClusterInventory, frozen=True, kw_only=True):
         return self.path.parent
 
 
+class GrantedCluster(ClusterInventory, frozen=True, kw_only=True):
+    """The cluster of a viewer or an operator. `is_listed`: its hosts and settings are from an inventory."""
+
+    grant: Grant
+    is_listed: bool
+
+
+def has_inventory(cluster: ClusterInventory) -> bool:
+    return cluster.is_listed if isinstance(cluster, GrantedCluster) else not isinstance(cluster, OwnCluster)
+
+
 def known_clusters(options: Selection) -> list[ClusterInventory]:
-    """Return the cluster that the options name, or all if they name none. Raises UsageError."""
-    path = inventory_file(options)
+    """Return the cluster that the options name, or all if they name none. Raises UsageError.
+
+    With RAFTCTL_CREDENTIALS, return only the cluster to which that directory belongs."""
+    directory, grant, path = named_directory(), named_grant(), inventory_file(options)
+    if directory is None:
+        return _clusters_in(path, options)
+    if grant is not None:
+        return [_granted_cluster(grant, directory, path, options)]
+    found = [one for one in _clusters_in(path, options) if is_authority_of(directory / "ca.crt", one.name)]
+    if len(found) != 1 or isinstance(found[0], OwnCluster):
+        text = f"the administrator's directory {directory} does not belong to {options.cluster or path}"
+        raise CredentialError(text, hint=f"name its inventory with -i, or unset {CREDENTIALS_VARIABLE}")
+    return [replace(found[0], named_credentials=directory)]
+
+
+def _granted_cluster(grant: Grant, directory: Path, path: Path, options: Selection) -> GrantedCluster:
+    """Take the hosts from the inventory at `path` if there is one, else from the credential."""
+    listed = None
+    if path != directory / FILE:
+        with contextlib.suppress(OtherFileError):  # such as a vault in group_vars, which this user cannot open
+            listed = {one.name: one for one in _clusters_in(path, options)}
+    names = [options.cluster or grant.cluster] if listed is None else list(listed)
+    if grant.cluster not in names:
+        text = f"the credential in {directory} is for the cluster {grant.cluster}, not for {', '.join(names)}"
+        raise CredentialError(text, hint=f"each cluster needs a credential of its own: check {CREDENTIALS_VARIABLE}")
+    members = known_members(directory) or grant.members
+    found = listed[grant.cluster] if listed else _of_members(grant.cluster, path, members)
+    values = {name: getattr(found, name) for name in ClusterInventory.__struct_fields__}
+    granted = GrantedCluster(**values, grant=grant, is_listed=bool(listed) and has_inventory(found))
+    return replace(granted, named_credentials=directory)
+
+
+def _clusters_in(path: Path, options: Selection) -> list[ClusterInventory]:
     if path.name == "controller.yaml":
         own = _own_cluster(path)
         if options.cluster not in (None, own.name):
@@ -58,22 +109,29 @@ def known_cluster(options: Selection) -> ClusterInventory:
 def managed_cluster(options: Selection) -> ClusterInventory:
     """Return the cluster to be changed. Raises UsageError if there is no inventory."""
     found = known_cluster(options)
-    require_operator(found)
+    require_administrator(found)
     return found
 
 
-def require_operator(cluster: ClusterInventory) -> None:
-    """Raise UsageError if this host has only a member's certificate, which is read-only."""
+def require_administrator(cluster: ClusterInventory) -> None:
+    """Raise UsageError with a member's certificate, and RefusedError with that of a viewer or an operator."""
     if isinstance(cluster, OwnCluster):
-        raise UsageError(_NEEDS_OPERATOR, hint=_WHERE)
+        raise UsageError(_NO_RIGHTS, hint=_WHERE)
+    if isinstance(cluster, GrantedCluster):
+        cluster.grant.require(None, "this command")
 
 
 def inventory_file(options: Selection) -> Path:
-    """Return the inventory's path. If there is none, return the controller's config path."""
+    """Return the inventory's path. If there is none, return the controller's config path.
+
+    A viewer or an operator uses only an inventory that is named, and otherwise the credential's file."""
+    is_named = options.inventory or os.environ.get("RAFTCTL_INVENTORY")
+    if not is_named and (directory := named_directory()) and named_grant():
+        return directory / FILE
     try:
         return find_inventory(options.inventory, ignored=options.say_ignored)
     except UsageError:
-        if options.inventory or os.environ.get("RAFTCTL_INVENTORY") or not UNIT.exists():
+        if is_named or not UNIT.exists():
             raise
     found = re.search(r"(?m)^ConditionPathExists=(.+)|--config (\S+)", UNIT.read_text())
     return Path((found[1] or found[2]).replace("%%", "%") if found else f"{model.DIRECTORY}/controller.yaml")
@@ -83,35 +141,57 @@ def _own_cluster(path: Path) -> OwnCluster:
     if not os.access(path, os.R_OK):
         raise UsageError(f"cannot read {path}", hint="run the command as root, for example with sudo")
     config = controller.load(path)
-    return OwnCluster(
-        name=config.cluster,
-        path=path,
-        api=config.api,
-        hosts=tuple(_host(member, config) for member in config.peers.values()),
-        engine=DEFAULT_ENGINE,  # placeholder, like `settings`: read-only commands take both from the Raft log
-        settings=Settings(),
+    found = _of_members(config.cluster, path, config.peers)
+    hosts = (
+        replace(
+            host,
+            connection=ConnectionType.LOCAL if host.name == config.node else ConnectionType.SSH,
+            mysql_socket=config.mysql.socket if config.mysql else model.MYSQL_SOCKET,
+            mysql_service=config.services.mysqld_unit,
+            directory=str(Path(config.directory).parent),
+            services=config.services.socket,
+        )
+        for host in found.hosts
+    )
+    return replace(
+        OwnCluster(**asdict(found), api=config.api),
+        hosts=tuple(hosts),
         log_batch_size=config.raft.log_batch_size,
         monitoring=config.monitoring,
-        admin=model.AdminLogin(),
         hooks=config.hooks,
     )
 
 
-def _host(member: Member, config: controller.ControllerConfig) -> InventoryHost:
+def _of_members(name: str, path: Path, members: Mapping[str, Member]) -> ClusterInventory:
+    """Describe a cluster without its inventory. The settings are placeholders: commands take them from the Raft log."""
+    return ClusterInventory(
+        name=name,
+        path=path,
+        hosts=tuple(map(_host, members.values())),
+        engine=DEFAULT_ENGINE,
+        settings=Settings(),
+        log_batch_size=0,
+        monitoring=True,
+        admin=model.AdminLogin(),
+        hooks={},
+    )
+
+
+def _host(member: Member) -> InventoryHost:
     address, raft_port = split_address(member.raft)
     return InventoryHost(
         name=member.name,
         role=member.role,
-        connection=ConnectionType.LOCAL if member.name == config.node else ConnectionType.SSH,
+        connection=ConnectionType.SSH,
         ssh=SSHAccess(host=address),
         address=address,
         mysql_port=split_address(member.mysql)[1] if member.mysql else model.MYSQL_PORT,
-        mysql_socket=config.mysql.socket if config.mysql else model.MYSQL_SOCKET,
-        mysql_service=config.services.mysqld_unit,
+        mysql_socket=model.MYSQL_SOCKET,
+        mysql_service=model.MYSQL_SERVICE,
         raft_port=raft_port,
         api_port=split_address(member.api)[1],
-        directory=str(Path(config.directory).parent),
-        services=config.services.socket,
+        directory=model.DIRECTORY,
+        services="",
         zone=member.zone,
         priority=member.priority,
         vote=member.vote,

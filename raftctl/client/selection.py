@@ -4,6 +4,8 @@ import dataclasses
 import enum
 from pathlib import Path
 
+CREDENTIALS_VARIABLE = "RAFTCTL_CREDENTIALS"
+
 
 class Via(enum.StrEnum):
     """How to reach the members."""

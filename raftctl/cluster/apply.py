@@ -11,8 +11,8 @@ from typing import Any, Final
 
 import msgspec
 
+from raftctl.cluster import access, group, maintenance, membership, semi_sync, timers
 from raftctl.cluster import commands as c
-from raftctl.cluster import group, maintenance, membership, semi_sync, timers
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.commands import Handler, RaiseVersion, Rejection
 from raftctl.cluster.durability import are_valid_settings
@@ -136,7 +136,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         return Rejection.UNKNOWN_MEMBER
     if not set(command.promoted) <= survivors or survivors & set(command.demoted):
         return Rejection.INVALID_SET
-    state = _with_forced_roles(state, command)
+    state = access.without(_with_forced_roles(state, command), command.revoked)
     if command.settings is not None:
         if not are_valid_settings(command.settings, state.data_members, state.engine):
             return Rejection.INVALID_SETTINGS
@@ -245,6 +245,7 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.AdvanceTimers: timers.advance,
     **membership.HANDLERS,
     c.RaiseVersion: _raise_version,
+    **access.HANDLERS,
     **maintenance.HANDLERS,
     c.LearnCertificate: _learn_certificate,
     c.Record: _record,
@@ -263,11 +264,20 @@ def _entry(before: ClusterState, after: ClusterState, command: c.AnyCommand, ind
         epoch=after.epoch,
         by=command.by,
         member=_member(command),
-        why=getattr(command, "why", "") or getattr(command, "reason", ""),
+        why=_why(command),
         before=before.primary,
         after=after.primary,
         detail=_detail(before, command),
     )
+
+
+def _why(command: c.AnyCommand) -> str:
+    if isinstance(command, c.GrantAccess):
+        new = command.credential
+        return f"{new.name} has the role {new.role} until {maintenance.utc(new.expires_ms)}"
+    if isinstance(command, c.RevokeAccess):
+        return f"the credential of {command.name} is revoked"
+    return getattr(command, "why", "") or getattr(command, "reason", "")
 
 
 def _member(command: c.AnyCommand) -> str:

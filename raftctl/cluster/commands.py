@@ -15,11 +15,13 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import (
+    ACCESS_VERSION,
     FIRST_CLUSTER_VERSION,
     MAINTENANCE_VERSION,
     TIMERS_VERSION,
     ZONES_VERSION,
     ClusterState,
+    Credential,
     Engine,
     Member,
     MemberRole,
@@ -226,6 +228,7 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     promoted: tuple[str, ...] = ()  # survivors that get a vote, and with a mysqld the role `data`
     demoted: tuple[str, ...] = ()  # lost members that lose their vote, and the role `data`
     settings: Settings | None = None  # instead of settings that these roles cannot meet
+    revoked: tuple[str, ...] = ()  # the uids of credentials whose revocation this log may lack
 
     @property
     def needs_version(self) -> int:
@@ -403,6 +406,23 @@ class LearnCertificate(Command, frozen=True, kw_only=True, tag="learn-certificat
     certificate: ServerCertificate
 
 
+class GrantAccess(Command, frozen=True, kw_only=True, tag="grant-access"):
+    credential: Credential
+    replaces: str = ""  # the uid of an expired or void credential with this name
+
+    @property
+    def needs_version(self) -> int:
+        return ACCESS_VERSION
+
+
+class RevokeAccess(Command, frozen=True, kw_only=True, tag="revoke-access"):
+    name: str
+
+    @property
+    def needs_version(self) -> int:
+        return ACCESS_VERSION
+
+
 class Record(Command, frozen=True, kw_only=True, tag="record"):
     """Add an action of a member to the history: a fencing step, a rejoin, a rebuild."""
 
@@ -445,6 +465,8 @@ AnyCommand = (
     | DrainMember
     | Undrain
     | LearnCertificate
+    | GrantAccess
+    | RevokeAccess
     | Record
 )
 
@@ -472,6 +494,9 @@ class Rejection(enum.StrEnum):
     STILL_NEEDED = "still-needed"  # the member is the primary, is in the sync set, or is the last data member
     INVALID_ROLE = "invalid-role"
     INVALID_CERTIFICATE = "invalid-certificate"  # the certificate is too large
+    INVALID_CREDENTIAL = "invalid-credential"
+    ALREADY_GRANTED = "already-granted"
+    TOO_MANY_CREDENTIALS = "too-many-credentials"
 
 
 Handler = Callable[[ClusterState, Any], ClusterState | Rejection]  # applies one kind of command

@@ -64,6 +64,8 @@ class Event(enum.StrEnum):
     UNDRAIN = "undrain", Severity.INFO, "the drain has ended"
     LEARN_CERTIFICATE = "learn-certificate", Severity.INFO, "its certificate is known"
     RAISE_VERSION = "raise-version", Severity.INFO
+    GRANT_ACCESS = "grant-access", Severity.INFO
+    REVOKE_ACCESS = "revoke-access", Severity.INFO
 
     # What members report with the command `Record`
     OPENED = "opened", Severity.INFO, "accepts writes"
@@ -119,5 +121,6 @@ class Event(enum.StrEnum):
     BINLOGS_HELD = "binlogs-held", Severity.INFO
     BINLOGS_RELEASED = "binlogs-released", Severity.INFO
     BINLOGS_NOT_HELD = "binlogs-not-held", Severity.WARNING
+    RECOVER_ACCESS = "recover-access", Severity.WARNING, "the administrator's directory is new, and the old one void"
     NOTIFIED = "notified", Severity.INFO
     NOTIFY_FAILED = "notify-failed", Severity.WARNING

@@ -10,7 +10,7 @@ import msgspec
 
 from raftctl.cluster.maintenance import SECONDS_MAX
 from raftctl.cluster.membership import PRIORITY_MAX
-from raftctl.cluster.state import Member, MemberRole, Settings
+from raftctl.cluster.state import Credential, Member, MemberRole, Settings
 
 _Name = Annotated[str, msgspec.Meta(min_length=1)]
 _Reason = Annotated[str, msgspec.Meta(max_length=10_000)]
@@ -18,7 +18,7 @@ _Seconds = Annotated[float, msgspec.Meta(ge=0, le=SECONDS_MAX)]
 
 
 class _Body(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The base of all requests. `by`: who asks, for the history."""
+    """The base of all requests. `by`: who asks, for the history. An operator cannot choose it."""
 
     by: Annotated[str, msgspec.Meta(max_length=256)] = "unknown"
 
@@ -102,6 +102,23 @@ class SettingsRequest(_Body, frozen=True):
 
     replaces: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
     settings: Settings
+
+
+class GrantRequest(_Body, frozen=True):
+    """POST /v1/access/grant. `replaces`: the uid of an earlier credential with this name."""
+
+    credential: Credential
+    replaces: str = ""
+
+
+class RevokeRequest(_Body, frozen=True):
+    """POST /v1/access/revoke."""
+
+    name: str
+
+
+class RecoveredRequest(_Body, frozen=True):
+    """POST /v1/access/recovered."""
 
 
 MemberChange = AddRequest | RemoveRequest | RebuildRequest | RejoinRequest | SetRequest | DrainRequest | UndrainRequest

@@ -114,6 +114,7 @@ FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
 TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
 MAINTENANCE_VERSION = 3  # the same for a drain, and for a pause with an end
 ZONES_VERSION = 4  # the same for `durability: zone`, a preferred zone, and members that do not vote
+ACCESS_VERSION = 4  # the same for the credentials of viewers and operators
 ZONE_DURABILITY: Final = "zone"
 # The cluster version that any value but the default needs.
 SETTING_VERSIONS = {"acknowledge_from": 3, "vip_address": 3, "vip_interface": 3, "failover_prefer_zone": 4}
@@ -208,6 +209,23 @@ class Drain(msgspec.Struct, frozen=True):
     until_ms: int  # 0: no end
 
 
+class AccessRole(enum.StrEnum):
+    VIEWER = "viewer"
+    OPERATOR = "operator"
+
+
+class Credential(msgspec.Struct, frozen=True):
+    """What the log knows of a client certificate (`raftctl.cluster.access`). `authority`: its CA's serial number."""
+
+    name: str
+    uid: str
+    role: AccessRole
+    expires_ms: int
+    authority: str
+    granted_by: str = ""
+    granted_ms: int = 0
+
+
 class HistoryEntry(msgspec.Struct, frozen=True):
     """One line of `raftctl history`.
 
@@ -273,6 +291,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     raised_by: str = ""  # the version of raftctl that raised `cluster_version`
     drains: dict[str, Drain] = {}  # members that get no reads, and are promoted only as a last resort
     passive: tuple[str, ...] = ()  # replicas of the sync set that cannot acknowledge to this primary (rule R20)
+    credentials: dict[str, Credential] = {}  # of viewers and operators, by name
 
     @property
     def accounts(self) -> int:

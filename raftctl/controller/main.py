@@ -29,6 +29,7 @@ from raftctl.inventory.notify_settings import Receivers
 from raftctl.member_files.config import ControllerConfig, Secrets, dump, load, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.notify import ON_EVENT, load_receivers
+from raftctl.tls import Subject
 
 logger = logging.getLogger(__name__)
 
@@ -126,6 +127,13 @@ async def _api(node: Node, config: ControllerConfig) -> AsyncIterator[None]:
             await port.renew(contexts.api)
             await node.raft.connections_renewed()
 
+        def disconnect_revoked(before: ClusterState, after: ClusterState) -> None:
+            if before.credentials is not after.credentials:
+                gone = set(before.credentials.values()) - set(after.credentials.values())
+                clients = {Subject.of_credential(one.name, one.uid) for one in gone}
+                asyncio.get_running_loop().call_soon(port.disconnect, clients)  # not while an entry is being applied
+
+        node.log.listen(disconnect_revoked)
         watching = asyncio.create_task(retried(node.certificates.what, lambda: node.certificates.watch(changed)))
         try:
             yield

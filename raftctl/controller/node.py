@@ -445,7 +445,9 @@ class Node:
                 learners=status.learners,
             ),
             report=msgspec.structs.replace(report, knows_version=CLUSTER_VERSION, unheard=unheard),
-            state=msgspec.structs.replace(state, history=(), settings=with_times(state.settings, *wanted)),
+            state=msgspec.structs.replace(
+                state, history=(), credentials={}, settings=with_times(state.settings, *wanted)
+            ),
             connected=status.connected,
             quorum_contact_seconds=contact_age if contact_age is not None and math.isfinite(contact_age) else None,
             secrets=self._secrets_file.in_use if self._secrets_file is not None else "",

@@ -158,13 +158,14 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     notify: Notify = Notify()
     backup: Backup | None = None  # None: backups are off
     warnings: tuple[str, ...] = ()  # about the inventory that it is from
+    named_credentials: Path | None = None  # from RAFTCTL_CREDENTIALS
 
     @property
     def credentials(self) -> Path:
-        """The operator's directory for this cluster.
+        """The directory with which this machine reaches the cluster; by default the administrator's.
 
-        It holds ca.crt, client.crt, client.key and secrets.json."""
-        return self.path.absolute().parent / ".raftctl" / self.name
+        It holds ca.crt, client.crt and client.key. The administrator's also has ca.key and secrets.json."""
+        return self.named_credentials or self.path.absolute().parent / ".raftctl" / self.name
 
     @property
     def voters(self) -> tuple[str, ...]:

@@ -29,7 +29,7 @@ from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in
 from raftctl.bootstrap.formation import read_status, wait_for_zones
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.dial import api_of
-from raftctl.client.known_servers import with_known_ports
+from raftctl.client.known_servers import revoked_here, with_known_ports
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
 from raftctl.client.waiting import FIRST_CALL_SECONDS, on_all
 from raftctl.cluster.backups import Order
@@ -404,6 +404,7 @@ class ClusterRestore:
         command = ForceMembers(
             at_ms=int(time.time() * 1000),
             by=self._by,
+            revoked=revoked_here(self._cluster.credentials),
             incarnation=incarnation,
             survivors=tuple(sorted(self._hosts)),
             learners=tuple(sorted(self._state.members.keys() - {donor})),

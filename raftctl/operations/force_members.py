@@ -21,7 +21,7 @@ from raftctl.bootstrap.existing_cluster import check_passwords_in_use
 from raftctl.bootstrap.on_host import kill_mysqld, run_on_host
 from raftctl.client.api import ApiClient, CallError, split_address
 from raftctl.client.dial import api_of
-from raftctl.client.known_servers import with_known_ports
+from raftctl.client.known_servers import revoked_here, with_known_ports
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.client.waiting import on_all, wait_for_member
 from raftctl.cluster.codec import from_json, to_json
@@ -207,6 +207,7 @@ def force(
                 if plan.target not in _old_group(plan):
                     _end_delay(cluster, plan.target)
             donor, command = _choose_donor(survivors, plan, by=by)
+            command = msgspec.structs.replace(command, revoked=revoked_here(cluster.credentials))
             progress(f"{donor.name} has the longest log: the cluster continues from this Raft log")
             changing, stopped = stopped, []
             _change_logs(donor, [host for host in changing if host is not donor], command)

@@ -12,7 +12,7 @@ import msgspec
 
 from raftctl import __version__
 from raftctl.client import wording
-from raftctl.client.lookup import OwnCluster, inventory_file, known_clusters
+from raftctl.client.lookup import has_inventory, inventory_file, known_clusters
 from raftctl.client.selection import Selection, Via
 from raftctl.cluster.facts import ZoneTolerance
 from raftctl.inventory.model import ClusterInventory
@@ -185,7 +185,7 @@ class Board:
         return lines[0].name if lines and is_known else None
 
     def _flags(self, inventory: ClusterInventory) -> str:
-        flags = [] if isinstance(inventory, OwnCluster) else ["-i", str(self._path.absolute())]
+        flags = ["-i", str(self._path.absolute())] if has_inventory(inventory) else []
         flags += ["-c", inventory.name] if len(self._watches) > 1 else []
         return shlex.join([*flags, *(["--via", Via.SSH] if self._options.via is Via.SSH else [])])
 

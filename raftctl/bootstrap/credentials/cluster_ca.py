@@ -1,6 +1,6 @@
 """The cluster's certificate authority and its certificates (EC P-256, X.509 v3).
 
-A member's certificate contains its name, and its address for tools that verify the address. The operator's certificate
+A member's certificate contains its name, and its address for tools that verify the address. All other certificates
 can only be used by a client. This module works in memory with PEM data; raftctl.bootstrap.credentials.files reads and
 writes the files."""
 
@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from raftctl.errors import UsageError
-from raftctl.tls import BACKDATED_SECONDS, OPERATOR, Subject, common_name
+from raftctl.tls import ADMINISTRATOR, BACKDATED_SECONDS, Subject, authority_name, common_name
 
 _AUTHORITY_LIFE = dt.timedelta(days=20 * 365)
 _LIFE = dt.timedelta(days=10 * 365)
@@ -46,7 +46,7 @@ def create_authority(cluster: str, *, now: dt.datetime, previous: KeyPair | None
     The `previous` authority also signs the new authority's key ("new with old", RFC 4210, section 4.4). So a client
     that trusts only the previous authority, such as HAProxy, still accepts the members' new certificates."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"raftctl CA {cluster}"[:64])])
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, authority_name(cluster))])
     own = _certify(name, key, name, key, is_ca=True, now=now)
     if previous is None:
         return KeyPair(own, _key_pem(key))
@@ -67,8 +67,14 @@ def issue_node(authority: KeyPair, member: str, address: str, *, now: dt.datetim
 
 
 def issue_operator(authority: KeyPair, *, now: dt.datetime) -> KeyPair:
-    """Create the client certificate for raftctl's commands."""
-    return _issue(authority, Subject(OPERATOR), x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), now=now)
+    """Create the administrator's certificate."""
+    return _issue(authority, Subject(ADMINISTRATOR), x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), now=now)
+
+
+def issue_credential(authority: KeyPair, name: str, uid: str, *, now: dt.datetime, until: dt.datetime) -> KeyPair:
+    """Create the certificate of a viewer or an operator. Only the Raft log has its role."""
+    uses = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
+    return _issue(authority, Subject.of_credential(name, uid), uses, now=now, until=until)
 
 
 def is_current(
@@ -174,13 +180,21 @@ def without_chain(certificate: bytes) -> bytes:
         return b""
 
 
-def _issue(authority: KeyPair, who: Subject, *extensions: x509.ExtensionType, now: dt.datetime) -> KeyPair:
+def _issue(
+    authority: KeyPair,
+    who: Subject,
+    *extensions: x509.ExtensionType,
+    now: dt.datetime,
+    until: dt.datetime | None = None,
+) -> KeyPair:
     issuer, issuer_key = _load_authority(authority)
     key = ec.generate_private_key(ec.SECP256R1())
     attributes = [x509.NameAttribute(NameOID.COMMON_NAME, common_name(who.name))]
     if who.uid:
         attributes.append(x509.NameAttribute(NameOID.SERIAL_NUMBER, who.uid))
-    certificate = _certify(x509.Name(attributes), key, issuer.subject, issuer_key, *extensions, is_ca=False, now=now)
+    certificate = _certify(
+        x509.Name(attributes), key, issuer.subject, issuer_key, *extensions, is_ca=False, now=now, until=until
+    )
     return KeyPair(certificate, _key_pem(key))
 
 
@@ -200,6 +214,7 @@ def _certify(
     *extensions: x509.ExtensionType,
     is_ca: bool,
     now: dt.datetime,
+    until: dt.datetime | None = None,
 ) -> bytes:
     builder = (
         x509.CertificateBuilder()
@@ -208,7 +223,7 @@ def _certify(
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - _CLOCK_SKEW)
-        .not_valid_after(now + (_AUTHORITY_LIFE if is_ca else _LIFE))
+        .not_valid_after(until or now + (_AUTHORITY_LIFE if is_ca else _LIFE))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         # no path_length: Prometheus would count the certificates of a chain and refuse it
         .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)

@@ -70,7 +70,7 @@ def switchover(
 
 def _move(options: Options, zones: list[str], to: str | None, keep: list[str], *, dry_run: bool, yes: bool) -> None:
     from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import require_operator
+    from raftctl.client.lookup import require_administrator
     from raftctl.operations.region_move import RegionMove
     from raftctl.planner.region import inventory_notes
     from raftctl.runner.steps import operation, plan_of
@@ -78,7 +78,7 @@ def _move(options: Options, zones: list[str], to: str | None, keep: list[str], *
     require_a_name(to)
     cluster = open_cluster(options)
     inventory, place = cluster.inventory, ", ".join(zones)
-    require_operator(inventory)
+    require_administrator(inventory)
     with operation(inventory, "switchover --region", dry_run=dry_run) as runner:
         move = RegionMove(cluster, runner.progress, timeout=options.timeout)
         target, *kept = (name and inventory.full_name(name, move.before.members) for name in (to or "", *keep))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 import typer
@@ -56,7 +57,7 @@ def check(
 
     Prints one line for each cluster, the worst first. Exit codes: 0 is OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
     A cluster that has no quorum or does not answer is CRITICAL. UNKNOWN means that the check itself is not
-    configured correctly.
+    configured correctly, or that its credential is refused.
 
     -w and -c take Nagios ranges. `10` alerts above 10. `10:60` alerts below 10 or above 60. `@10:60` alerts
     from 10 to 60. In this command, -c means --critical. To choose a cluster, use --cluster.
@@ -82,13 +83,16 @@ def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list
     """Return the result for each cluster, the worst first. Raises UsageError."""
     from raftctl.cli.views.nagios import Range, judge
     from raftctl.client.cluster import status_of_all
+    from raftctl.client.credential import expiry_warning
     from raftctl.status.catalogue import Topic
 
     if topic not in list(Topic):
         raise UsageError(f"unknown topic {topic}: use {CHECKS}")
     limits = {"warning": Range.parse(warning), "critical": Range.parse(critical)}
-    clusters = status_of_all(options)()
+    clusters = status_of_all(options, requires_trust=True)()
     if len(clusters) == 1 and clusters[0].unasked:  # with several clusters, one error must not hide the other results
         raise UsageError(clusters[0].unasked)
     found = [judge(status, Topic(topic), **limits) for status in clusters]
+    if soon := expiry_warning():
+        found = [dataclasses.replace(one, text=f"{one.text}; {soon}") for one in found]
     return sorted(found, key=lambda verdict: -verdict.level)

@@ -47,7 +47,7 @@ def show(options: Options) -> None:
 
     Example: raftctl config show"""
     from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import OwnCluster
+    from raftctl.client.lookup import has_inventory
     from raftctl.inventory.group_settings import with_kept
     from raftctl.inventory.load import as_written
     from raftctl.planner.switch_back import is_away, is_overruled
@@ -56,7 +56,7 @@ def show(options: Options) -> None:
     state = _state(cluster, options)
     running = as_written(state.settings, state.engine)
     listed = running
-    if not isinstance(cluster.inventory, OwnCluster):
+    if has_inventory(cluster.inventory):
         listed = as_written(with_kept(cluster.inventory, state.settings), state.engine)
     live = _group_settings(cluster, state, options)
     if options.output is not Output.TABLE:
@@ -177,7 +177,7 @@ def _in_editor(text: bytes) -> bytes:
 def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: Collection[str] = ()) -> None:
     """`named`: the settings to put in force, also if they have these values already."""
     from raftctl.client.cluster import open_cluster, requester
-    from raftctl.client.lookup import require_operator
+    from raftctl.client.lookup import require_administrator
     from raftctl.client.waiting import wait_until_synced
     from raftctl.cluster.request_bodies import SettingsRequest
     from raftctl.cluster.state import FIRST_CLUSTER_VERSION
@@ -185,7 +185,7 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: C
     from raftctl.inventory.load import as_written
 
     cluster = open_cluster(options)
-    require_operator(cluster.inventory)
+    require_administrator(cluster.inventory)
     now = cluster.require_quorum(options.timeout)
     state = _state(cluster, options)
     settings, notes = _new_settings(cluster, state, wanted(state))

@@ -64,6 +64,7 @@ def force_members(
     from raftctl.client.lookup import managed_cluster
     from raftctl.cluster.state import Engine
     from raftctl.operations import force_members as forced
+    from raftctl.operations.access import valid_names
     from raftctl.planner.forced import ForceReason
     from raftctl.planner.region import inventory_notes, members_in
 
@@ -99,6 +100,9 @@ def force_members(
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
     swap = plan.swap
     notes = [*swap.changes, *inventory_notes(cluster.members().values(), (*swap.promoted, *swap.demoted))]
+    if holders := valid_names(cluster, {plan.target: cluster.host(plan.target).member}):
+        lacks = "the survivors' log may lack a grant, or a revocation from another machine"
+        notes.append(f"{lacks}. It gives access to {', '.join(holders)}: see `raftctl access list`")
     result([text, *notes], value | ({"notes": notes} if notes else {}), options.output)
 
 

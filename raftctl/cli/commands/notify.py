@@ -44,7 +44,7 @@ def send_test(options: Options, hosts: Hosts = False) -> None:
 
     Example: raftctl notify test --hosts
     """
-    from raftctl.client.lookup import OwnCluster, known_cluster, require_operator
+    from raftctl.client.lookup import OwnCluster, known_cluster, require_administrator
     from raftctl.inventory.notify_settings import HINT, read_receivers, url_name
     from raftctl.member_files.notify import ON_EVENT
 
@@ -52,7 +52,7 @@ def send_test(options: Options, hosts: Hosts = False) -> None:
     if isinstance(cluster, OwnCluster) and not hosts:
         results, hosts = _from_this_member(cluster), True
     else:
-        require_operator(cluster)
+        require_administrator(cluster)
         wanted = read_receivers(cluster)
         names = [url_name(*one) for one in enumerate(wanted.urls)]
         names += [f"hooks.{ON_EVENT}"] if ON_EVENT in cluster.hooks else []

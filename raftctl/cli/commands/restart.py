@@ -36,14 +36,14 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
     """
     from raftctl.cli.commands.config import prefer_again, switches_back
     from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import require_operator
+    from raftctl.client.lookup import require_administrator
     from raftctl.operations.restart import RollingRestart
     from raftctl.runner.steps import operation, plan_of
 
     if not all(name.strip() for name in names or ()):
         raise UsageError("a name is empty", hint="give the names of members, or none to restart all")
     cluster = open_cluster(options)
-    require_operator(cluster.inventory)
+    require_administrator(cluster.inventory)
     with operation(cluster.inventory, "restart", dry_run=dry_run) as runner:
         rolling = RollingRestart(cluster, runner.progress, timeout=options.timeout)
         with shown(lines=False) as progress:

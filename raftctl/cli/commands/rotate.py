@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.app import App
-from raftctl.cli.confirmation import DryRun, Yes, run_approved
+from raftctl.cli.confirmation import DryRun, Yes, run_approved, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import result
 
@@ -31,21 +31,26 @@ def certificates(options: Options, authority: Authority = False, dry_run: DryRun
     """Replace raftctl's own TLS certificates.
 
     Replaces them on all hosts and on this machine. MySQL's certificates do not change. Nothing restarts. If
-    interrupted, run it again.
+    interrupted, run it again. The credentials of viewers and operators stay valid, except with --authority.
 
     Example: raftctl rotate certificates --dry-run
     """
     from raftctl.client.lookup import managed_cluster
     from raftctl.operations import certificate_rotation as rotation
-    from raftctl.runner.steps import operation
+    from raftctl.operations.access import voiding_steps
+    from raftctl.runner.steps import Step, operation
 
     cluster = managed_cluster(options)
     question = f"Replace the certificates of {cluster.name}?"
     with operation(cluster, "rotate certificates", dry_run=dry_run) as runner:
         new_authority = authority or rotation.is_unfinished(cluster.credentials)
         steps = rotation.rotate_certificates(cluster, options.timeout or rotation.TIMEOUT_SECONDS, authority=authority)
+        voided = voiding_steps(cluster) if new_authority else []
+        steps = [*steps, Step(lambda: None, plan=voided)]
         if not run_approved(runner, question, steps, options.output, dry_run=dry_run, yes=yes):
             return
+    for text in voided:
+        warn(text)
     _report(options, cluster, "certificates", ", and its ca.crt to HAProxy and Prometheus" if new_authority else "")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import os
 import shlex
 import shutil
 from collections.abc import Callable
@@ -17,6 +18,7 @@ from raftctl.cli.confirmation import parse_settings
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
+from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.errors import UsageError
 from raftctl.migrations.old_names import open_gate
 
@@ -433,4 +435,5 @@ def demo(_: Options, directory: Annotated[Path | None, typer.Option(hidden=True)
     """
     from raftctl.cli.commands.demo import run
 
+    os.environ.pop(CREDENTIALS_VARIABLE, None)  # it is not for the demo's cluster
     run(directory)

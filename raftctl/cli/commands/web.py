@@ -32,9 +32,13 @@ def web(options: Options, port: Port = 0) -> None:
 
     Example: raftctl web --port 8080
     """
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.credential import named_grant
     from raftctl.web.board import Board
     from raftctl.web.server import Server
 
+    if named_grant():
+        open_cluster(options).status(options.timeout)  # raises if the credential is refused
     with contextlib.closing(Board(options)) as board, Server(board.page, port=port) as server:
         if options.output is Output.TABLE:
             typer.echo(server.url)  # never wrapped, and flushed for a program that waits for it

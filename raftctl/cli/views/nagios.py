@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 
 from raftctl.client.wording import backup_text, zones_text
 from raftctl.cluster.facts import MySQLState
+from raftctl.controller.process.log_lines import printable
 from raftctl.errors import UsageError
 from raftctl.status.catalogue import Topic
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
@@ -80,7 +81,7 @@ class CheckResult:
 
     def line(self) -> str:
         """Format as `RAFTCTL OK - text|perfdata`. A `|` in the text becomes `/`."""
-        text = " ".join(self.text.replace("|", "/").split())
+        text = printable(" ".join(self.text.replace("|", "/").split()))
         return f"RAFTCTL {self.level.name} - {text}" + (f"|{' '.join(self.perfdata)}" if self.perfdata else "")
 
 

@@ -7,7 +7,7 @@ import contextlib
 import logging
 import socket
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from typing import Final
 
 from raftctl.client.api import split_address
@@ -15,6 +15,7 @@ from raftctl.controller.api.http_server import web
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.errors import RaftctlError
 from raftctl.listener import Listener
+from raftctl.tls import Subject, peer_subject
 
 logger = logging.getLogger(STRANGERS)
 
@@ -36,6 +37,12 @@ class ApiPort:
         self._listener.tls = tls
         connections = [c for c in self._server.connections if c.transport and c.transport.get_extra_info("peercert")]
         await asyncio.gather(*(connection.shutdown(REST_SECONDS) for connection in connections))
+
+    def disconnect(self, clients: Collection[Subject]) -> None:
+        """End their connections at once, also in the middle of a request."""
+        for transport in (connection.transport for connection in self._server.connections):
+            if transport and peer_subject(transport.get_extra_info("ssl_object")) in clients:
+                transport.abort()
 
 
 @contextlib.asynccontextmanager

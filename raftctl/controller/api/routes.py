@@ -10,22 +10,29 @@ import http
 import logging
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
+from raftctl.cluster import access
+from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
-from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, PauseFailover, ResumeFailover
+from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import FaultTolerance, MemberFacts
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
     FailoverRequest,
+    GrantRequest,
     PauseRequest,
     PlannedRequest,
     RebuildRequest,
+    RecoveredRequest,
     RejoinRequest,
     RemoveRequest,
+    RevokeRequest,
     SetRequest,
     SettingsRequest,
     SwitchoverRequest,
@@ -33,13 +40,13 @@ from raftctl.cluster.request_bodies import (
 )
 from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Member
 from raftctl.cluster.zones import by_zone
-from raftctl.controller.api import metrics
-from raftctl.controller.api.authority import MAY_CALL, OPERATOR_ONLY, Caller, caller
+from raftctl.controller.api import authority, metrics
+from raftctl.controller.api.authority import Caller
 from raftctl.controller.api.http_server import web
 from raftctl.controller.api.role import RoleWatch, is_healthy_replica
 from raftctl.controller.coordination import known_members
 from raftctl.controller.coordination.known_members import MemberList
-from raftctl.controller.coordination.leader import TOLERANCE_SECONDS
+from raftctl.controller.coordination.leader import READ_SECONDS, TOLERANCE_SECONDS
 from raftctl.controller.coordination.messages import (
     NO_QUORUM,
     NOT_LEADER,
@@ -62,7 +69,7 @@ from raftctl.planner.reports import news
 from raftctl.status.build import build_status
 from raftctl.status.evidence import RESTORING, Answer
 from raftctl.status.model import ClusterStatus
-from raftctl.tls import Subject, peer_subject
+from raftctl.tls import Subject, authorities, peer_subject
 
 logger = logging.getLogger(__name__)
 strangers = logging.getLogger(STRANGERS)
@@ -110,8 +117,12 @@ class Api:
                 web.get("/v1/explain", self.explain),
                 *(web.post(path, self._plans(kind)) for path, kind in PLANNED.items()),
                 web.post("/v1/pause", self._commits(PauseRequest, _pause)),
-                web.post("/v1/resume", self._commits(PauseRequest, lambda r: ResumeFailover(by=r.by))),
+                web.post("/v1/resume", self._commits(PauseRequest, lambda r: c.ResumeFailover(by=r.by))),
                 web.post("/v1/settings", self.settings),
+                web.get("/v1/access", self.credentials),
+                web.post("/v1/access/grant", self._commits(GrantRequest, _grant)),
+                web.post("/v1/access/revoke", self._commits(RevokeRequest, _revoke)),
+                web.post("/v1/access/recovered", self._commits(RecoveredRequest, self._recovered)),
                 web.post("/v1/commands/init", self.init),
                 web.post("/v1/pre-stop", self.pre_stop),
                 web.post(known_members.PATH, self.introduce),
@@ -125,27 +136,55 @@ class Api:
 
     @web.middleware
     async def _require_authority(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        who = peer_subject(request.get_extra_info("ssl_object"))
-        calls = caller(who, me=self._node.name, members=self._node.members)
-        if calls in MAY_CALL.get(request.path, OPERATOR_ONLY):
-            return await handler(request)
+        calls, answer = self._caller(request), self._refusal(request)
+        if answer is None:
+            answer = await handler(request)
+        if calls in authority.LAPSED:
+            answer.force_close()
+        return answer
+
+    def _caller(self, request: web.Request) -> Caller:
+        node, who, now_ms = self._node, _subject(request), self._node.log.now_ms()
+        credentials = node.state.credentials
+        return authority.caller(who, me=node.name, members=node.members, credentials=credentials, now_ms=now_ms)
+
+    def _refusal(self, request: web.Request) -> web.StreamResponse | None:
+        """Return the answer if the caller may not make this request now."""
+        who, calls = _subject(request), self._caller(request)
+        allowed, more = authority.may_call(request.method, request.path), {}
+        if request.match_info.http_exception is not None:  # no such route: its handler only answers 404 or 405
+            allowed = authority.may_call("GET", request.path) | authority.ADMINISTRATOR_ONLY
+        if calls in allowed:
+            return None
         if who is None:
             status, reason, text = 401, "no-certificate", "this path needs a client certificate of the cluster"
+        elif calls in authority.LAPSED:
+            if not self._node.started or not self._node.state.members:  # without a log, it cannot tell
+                return self._not_started()
+            status, reason, text = 401, access.EXPIRED, f"the credential of {who.holder} has expired"
+            if calls is Caller.REVOKED:
+                reason, text = access.REVOKED, f"the credential of {who.holder} is revoked, or not known here yet"
+            more = {"position": self._position()}
         elif calls is Caller.STRANGER:
             status, reason, text = 401, "not-a-member", f"the certificate belongs to {who.name}, which is not a member"
         else:
-            status, reason, text = 403, "not-allowed", f"the certificate of {who.name} does not allow {request.path}"
+            whose = "the administrator" if calls is Caller.ADMINISTRATOR else who.holder or who.name
+            status, reason, text = 403, access.NOT_ALLOWED, f"the certificate of {whose} does not allow {request.path}"
         strangers.warning("refused %s %s from %s: %s", request.method, request.path, request.remote, text)
-        return _answer(status, reason=reason, text=text)
+        return _json({"reason": reason, "text": text, **more}, status)
+
+    def _position(self) -> access.Position:
+        return self._node.state.incarnation, self._node.raft.status().applied_index
 
     @web.middleware
     async def _require_start(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Answer 503 until the controller has read its log."""
+        return await handler(request) if self._node.started and not self._node.restore else self._not_started()
+
+    def _not_started(self) -> web.Response:
         if restore := self._node.restore:
             return _answer(503, reason=RESTORING, text=f"it waits for the end of `{restore.command}`")
-        if not self._node.started:
-            return _answer(503, reason="starting", text="the controller is starting")
-        return await handler(request)
+        return _answer(503, reason="starting", text="the controller is starting")
 
     # --- health ----------------------------------------------------------------------------------------
 
@@ -205,6 +244,13 @@ class Api:
     async def history(self, _: web.Request) -> web.Response:
         return _json(self._node.state.history)
 
+    async def credentials(self, _: web.Request) -> web.Response:
+        node, listed = self._node, self._node.state.credentials
+        judge = partial(
+            access.validity, now_ms=node.log.now_ms(), authorities=authorities(node.certificates.contexts.api)
+        )
+        return _json(access.AccessList(self._position(), listed, {name: judge(one) for name, one in listed.items()}))
+
     async def explain(self, request: web.Request) -> web.Response:
         """Predict the loss of `?member=NAME` or `?zone=NAME`; by default the primary. Only the leader answers."""
         node, state = self._node, self._node.state
@@ -231,9 +277,12 @@ class Api:
             body = await read_body(request, kind)
 
             def is_wanted() -> bool:
-                return request.transport is not None and not request.transport.is_closing()
+                is_open = request.transport is not None and not request.transport.is_closing()
+                return is_open and self._caller(request) not in authority.LAPSED
 
-            return await self._on_leader(lambda: self._node.carry_out(body, dry_run=dry_run, is_wanted=is_wanted))
+            return await self._on_leader(
+                request, body, partial(self._node.carry_out, dry_run=dry_run, is_wanted=is_wanted)
+            )
 
         return handle
 
@@ -243,21 +292,24 @@ class Api:
         async def handle(request: web.Request) -> web.StreamResponse:
             _refuse_parameters(request)
             body = await read_body(request, kind)
-            return await self._on_leader(lambda: self._node.commit(command(body)))
+            return await self._on_leader(request, body, lambda signed: self._node.commit(command(signed)))
 
         return handle
 
-    async def settings(self, request: web.Request) -> web.Response:
+    def _recovered(self, request: RecoveredRequest) -> c.Record:
+        return c.Record(kind=Event.RECOVER_ACCESS, member=self._node.name, epoch=self._node.state.epoch, by=request.by)
+
+    async def settings(self, request: web.Request) -> web.StreamResponse:
         _refuse_parameters(request)
         command = await _read_settings(request, self._node.state)
-        return await self._on_leader(lambda: self._node.commit(command))
+        return await self._on_leader(request, command, self._node.commit)
 
-    async def init(self, request: web.Request) -> web.Response:
+    async def init(self, request: web.Request) -> web.StreamResponse:
         _refuse_parameters(request)
         command = await read_body(request, InitCluster)
         if wrong := what_is_foreign(command, self._node.config):
             return _answer(409, reason="another-cluster", text=wrong)
-        return await self._on_leader(lambda: self._node.commit(command))
+        return await self._on_leader(request, command, self._node.commit)
 
     async def pre_stop(self, request: web.Request) -> web.Response:
         """Ask the leader to make another member primary, because this host's mysqld is about to stop."""
@@ -276,16 +328,34 @@ class Api:
                 return _outcome(OperationResult(applied=True))
         return _answer(401, reason="not-a-member", text=f"{sender.name} is not known to be a member")
 
-    async def _on_leader(self, carry_out: Callable[[], Awaitable[OperationResult]]) -> web.Response:
-        leader = await self._node.find_leader()
-        if leader != self._node.name:
+    async def _on_leader(
+        self, request: web.Request, body: Any, carry_out: Callable[[Any], Awaitable[OperationResult]]
+    ) -> web.StreamResponse:
+        """Carry `body` out if this controller leads. Every change that a person requests passes here."""
+        node, who, is_administrator = self._node, _subject(request), self._caller(request) is Caller.ADMINISTRATOR
+        if getattr(body, "accept_data_loss", False) and not is_administrator:
+            return _answer(403, reason=access.NOT_ALLOWED, text="only the administrator may accept a loss of data")
+        leader = await node.find_leader()
+        if leader != node.name:
             return self._not_leader(leader)
-        return _outcome(await carry_out())
+        if not is_administrator:
+            try:  # the request may have waited, and a new leader may not have applied a revocation yet
+                await node.raft.read_index(READ_SECONDS)
+                if (refusal := self._refusal(request)) is not None:
+                    return refusal
+                assert who is not None
+                body = authority.signed(body, node.state.credentials[who.holder or ""])
+            except TimeoutError:
+                return _refused(no_quorum("no majority of the controllers answers"))
+            except ValueError as error:
+                raise web.HTTPBadRequest(text=str(error)) from None
+            logger.info("%s at %s requests %s", body.by, request.remote, request.path_qs)
+        return _outcome(await carry_out(body))
 
     def _not_leader(self, leader: str) -> web.Response:
         """Refuse the request, and answer with the leader's name and address if known.
 
-        Requests are not forwarded, because the leader must check the operator's certificate itself."""
+        Requests are not forwarded, because the leader must check the caller's certificate itself."""
         member = self._node.members.get(leader)
         if member is None or leader == self._node.name:
             return _refused(no_quorum("no leader is known"))
@@ -293,8 +363,21 @@ class Api:
         return _answer(503, reason=NOT_LEADER, text=text, leader=leader, api=member.api)
 
 
-def _pause(request: PauseRequest) -> PauseFailover:
-    return PauseFailover(by=request.by, reason=request.reason, seconds=request.seconds or 0.0)
+def _subject(request: web.Request) -> Subject | None:
+    """Return who calls. A connection that has ended may no longer have a certificate."""
+    return peer_subject(request.get_extra_info("ssl_object"))
+
+
+def _grant(request: GrantRequest) -> c.GrantAccess:
+    return c.GrantAccess(by=request.by, credential=request.credential, replaces=request.replaces)
+
+
+def _revoke(request: RevokeRequest) -> c.RevokeAccess:
+    return c.RevokeAccess(by=request.by, name=request.name)
+
+
+def _pause(request: PauseRequest) -> c.PauseFailover:
+    return c.PauseFailover(by=request.by, reason=request.reason, seconds=request.seconds or 0.0)
 
 
 @web.middleware

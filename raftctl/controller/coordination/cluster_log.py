@@ -65,6 +65,8 @@ class ClusterLog:
             self.version_since = self._clock()
         if after.epoch != before.epoch and after.phase is Phase.FAILOVER:
             self.failover_since = self._clock()
+        if after.credentials != before.credentials and self._raft is not None:
+            self._raft.snapshot_soon()  # after a restart without a quorum, a controller has only its snapshot
         if after is not before:
             for listener in self._listeners:
                 listener(before, after)
@@ -86,9 +88,14 @@ class ClusterLog:
         """Call `listener(before, after)` on the event loop after every change."""
         self._listeners.append(listener)
 
+    @staticmethod
+    def now_ms() -> int:
+        """Return the wall clock, by which a pause, a drain and a credential end."""
+        return int(time.time() * 1000)
+
     def expired(self) -> AnyCommand | None:
         """Return the command that ends a pause or a drain whose time is up."""
-        return maintenance.expired(self.state, int(time.time() * 1000))
+        return maintenance.expired(self.state, self.now_ms())
 
     async def propose(self, command: AnyCommand) -> Outcome:
         """Write `command` with the current time to the log. Return when it is applied.
@@ -101,6 +108,6 @@ class ClusterLog:
             and not (trial := apply(self.state, command, 0)[1]).applied
         ):
             return trial
-        stamped = msgspec.structs.replace(command, at_ms=int(time.time() * 1000))
+        stamped = msgspec.structs.replace(command, at_ms=self.now_ms())
         outcome: Outcome = await self._raft.propose(wrap(stamped, command.needs_version), PROPOSE_TIMEOUT)
         return outcome

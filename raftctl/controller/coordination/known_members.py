@@ -165,7 +165,7 @@ class KnownMembers:
         """Accept a host that was added while this one was off as a guest. Return False if it is refused.
 
         `issued_at`: when the sender's certificate was issued. Call this only while there is no leader."""
-        listed = {Subject(name, member.uid) for name, member in member_list.members.items()}
+        listed = {Subject(name, member.uid) for name, member in member_list.members.items() if name == member.name}
         is_newer = member_list.incarnation == self._incarnation and member_list.number > self.newest.number
         if not is_newer or not {me, sender} <= listed or any(map(what_is_wrong, member_list.members.values())):
             return False

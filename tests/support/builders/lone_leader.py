@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime as dt
 import tempfile
+import time
+import uuid
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
 import msgspec
 
 from raftctl import tls
-from raftctl.bootstrap.credentials.cluster_ca import KeyPair, issue_node
-from raftctl.cluster.commands import BeginRemoval, Decision, RemoveMember
+from raftctl.bootstrap.credentials.cluster_ca import KeyPair, issue_credential, issue_node, serials
+from raftctl.cluster.commands import BeginRemoval, Decision, GrantAccess, RaiseVersion, RemoveMember
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import Member, MemberRole, Settings
+from raftctl.cluster.state import ACCESS_VERSION, AccessRole, Credential, Member, MemberRole, Settings
 from raftctl.consensus.types import Config, RaftEvent
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import MemberList, MembersFile
@@ -76,7 +79,7 @@ async def lone_leader(directory: Path) -> AsyncIterator[Node]:
         directory=str(directory),
         peers={LEADER: everybody[LEADER]},  # the only voter
         raft=msgspec.structs.replace(config.raft, listen=everybody[LEADER].raft, election_timeout=1.0),
-        api=msgspec.structs.replace(config.api, ca=ca, cert=cert, key=key),
+        api=msgspec.structs.replace(config.api, listen=everybody[LEADER].api, ca=ca, cert=cert, key=key),
     )
     MembersFile(directory).save(MemberList(0, everybody))
     secrets = Secrets(cluster_id="abc", mysql_key=Secret("k" * 64))
@@ -181,3 +184,16 @@ async def calling(name: str, leader: Node, directory: Path, pair: KeyPair | None
         yield caller
     finally:
         await caller.raft.stop()
+
+
+def credential(name: str, role: str, *, seconds: float = 86_400) -> tuple[Credential, KeyPair]:
+    """A new credential for the log. Its certificate lasts longer, so that the controller must judge the expiry."""
+    uid, serial = uuid.uuid4().hex, serials(AUTHORITY.certificate)[0]
+    pair = issue_credential(AUTHORITY, name, uid, now=NOW, until=NOW + dt.timedelta(days=2))
+    return Credential(name, uid, AccessRole(role), int(1000 * (time.time() + seconds)), serial), pair
+
+
+async def grant(node: Node, *credentials: Credential) -> None:
+    await node.log.propose(RaiseVersion(version=ACCESS_VERSION, program="test"))  # the other members never report
+    for one in credentials:
+        assert (await node.commit(GrantAccess(credential=one))).applied

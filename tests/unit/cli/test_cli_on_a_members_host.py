@@ -75,10 +75,10 @@ def test_the_web_page_needs_nothing_else(configuration):
 @pytest.mark.parametrize(
     "command", [["switchover", "--yes"], ["pause"], ["config", "set", "durability=all"], ["bootstrap"], ["doctor"]]
 )
-def test_a_change_says_where_the_operators_certificate_is(orders, configuration, raftctl, command):
+def test_a_change_says_where_the_administrators_certificate_is(orders, configuration, raftctl, command):
     done = raftctl("-i", str(configuration), *command)
     assert done.returncode == 2
-    assert "the operator's certificate" in done.stderr
+    assert "the administrator's certificate" in done.stderr
     assert "hint: run it on the machine where you ran `raftctl bootstrap`" in done.stderr
     assert orders.posts() == []
 

@@ -11,10 +11,17 @@ from typing import get_args
 import aiohttp
 import pytest
 
-from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node, issue_operator
+from raftctl.bootstrap.credentials.cluster_ca import (
+    KeyPair,
+    create_authority,
+    issue_credential,
+    issue_node,
+    issue_operator,
+)
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import Record
+from raftctl.cluster.commands import Record, RevokeAccess
 from raftctl.cluster.state import HISTORY_LIMIT, ServerCertificate
+from raftctl.controller.api.authority import MAY_CALL
 from raftctl.controller.coordination.messages import (
     Facts,
     FenceLost,
@@ -29,24 +36,39 @@ from raftctl.controller.coordination.messages import (
 )
 from raftctl.controller.node import Node
 from raftctl.raftnode.raft_node import MAX_SNAPSHOT_BYTES
-from tests.support.builders.api_server import OPERATOR, asking, serving
-from tests.support.builders.lone_leader import LEADER, calling, certificate, lone_leader, remove
+from tests.support.builders.api_server import AUTHORITY, OPERATOR, api, asking, serving
+from tests.support.builders.lone_leader import LEADER, calling, certificate, credential, grant, lone_leader, remove
 
 NOW = dt.datetime.now(dt.UTC)
 OTHER_AUTHORITY = create_authority("invoices", now=NOW)
+GRANTED = {
+    "viewer": credential("nagios", "viewer"),
+    "operator": credential("alice", "operator"),
+    "viewer with the name operator": credential("operator", "viewer"),
+    "expired": credential("bob", "operator", seconds=-1),
+}
+REVOKED = {"revoked": credential("carol", "operator"), "granted again": credential("alice", "operator")}
+ALICE, HOUR = GRANTED["operator"][0], dt.timedelta(hours=1)
 CALLERS: dict[str, KeyPair | None] = {
-    "operator": OPERATOR,
+    "administrator": OPERATOR,
     "own host": certificate(LEADER),
     "primary": certificate("db1"),
     "replica": certificate("db2"),
     "witness": certificate("w1"),
     "removed": certificate("db3"),
     "elsewhere": issue_node(OTHER_AUTHORITY, "db1", "127.0.0.1", now=NOW, uid="db1uid"),
-    "operator elsewhere": issue_operator(OTHER_AUTHORITY, now=NOW),
+    "administrator elsewhere": issue_operator(OTHER_AUTHORITY, now=NOW),
+    **{who: pair for who, (_, pair) in (GRANTED | REVOKED).items()},
+    "never granted, with a member's name": issue_credential(AUTHORITY, "db1", "db1uid", now=NOW, until=NOW + 9 * HOUR),
+    "expired certificate": issue_credential(AUTHORITY, "alice", ALICE.uid, now=NOW, until=NOW - HOUR),
+    "operator elsewhere": issue_credential(OTHER_AUTHORITY, "alice", ALICE.uid, now=NOW, until=NOW + 9 * HOUR),
     "stranger": None,
 }
-EVERYBODY = frozenset(CALLERS) - {"elsewhere", "operator elsewhere"}  # their certificates are refused by TLS
+REFUSED_BY_TLS = {"elsewhere", "administrator elsewhere", "operator elsewhere", "expired certificate"}
+EVERYBODY = frozenset(CALLERS) - REFUSED_BY_TLS
 MEMBERS = frozenset({"own host", "primary", "replica", "witness"})
+OPERATORS = {"administrator", "operator"}
+READERS = MEMBERS | OPERATORS | {"viewer", "viewer with the name operator"}
 
 ROUTES = {
     "GET /primary": EVERYBODY,
@@ -57,23 +79,27 @@ ROUTES = {
     "GET /health": EVERYBODY,
     "OPTIONS /health": EVERYBODY,
     "GET /metrics": EVERYBODY,
-    "GET /v1/member": MEMBERS | {"operator"},
-    "GET /v1/status": MEMBERS | {"operator"},
-    "GET /v1/history": MEMBERS | {"operator"},
-    "GET /v1/explain": MEMBERS | {"operator"},
-    "POST /v1/switchover": {"operator"},
-    "POST /v1/failover": {"operator"},
-    "POST /v1/pause": {"operator"},
-    "POST /v1/resume": {"operator"},
-    "POST /v1/settings": {"operator"},
-    "POST /v1/members/add": {"operator"},
-    "POST /v1/members/remove": {"operator"},
-    "POST /v1/members/rebuild": {"operator"},
-    "POST /v1/members/rejoin": {"operator"},
-    "POST /v1/members/set": {"operator"},
-    "POST /v1/members/drain": {"operator"},
-    "POST /v1/members/undrain": {"operator"},
-    "POST /v1/commands/init": {"operator"},
+    "GET /v1/member": READERS,
+    "GET /v1/status": READERS,
+    "GET /v1/history": READERS,
+    "GET /v1/explain": READERS,
+    "POST /v1/switchover": OPERATORS,
+    "POST /v1/failover": OPERATORS,
+    "POST /v1/pause": OPERATORS,
+    "POST /v1/resume": OPERATORS,
+    "POST /v1/settings": {"administrator"},
+    "POST /v1/members/add": {"administrator"},
+    "POST /v1/members/remove": {"administrator"},
+    "POST /v1/members/rebuild": {"administrator"},
+    "POST /v1/members/rejoin": {"administrator"},
+    "POST /v1/members/set": {"administrator"},
+    "POST /v1/members/drain": OPERATORS,
+    "POST /v1/members/undrain": OPERATORS,
+    "POST /v1/commands/init": {"administrator"},
+    "GET /v1/access": {"administrator"},
+    "POST /v1/access/grant": {"administrator"},
+    "POST /v1/access/revoke": {"administrator"},
+    "POST /v1/access/recovered": {"administrator"},
     "POST /v1/pre-stop": {"own host"},
     "POST /v1/introduce": set(),  # only while there is no leader: see test_member_lists.py
 }
@@ -92,6 +118,10 @@ async def leader(tmp_path: Path) -> AsyncIterator[Node]:
     """The leader of a cluster from which db3 was removed."""
     async with lone_leader(tmp_path) as node:
         await remove(node, "db3")
+        for one, _ in REVOKED.values():
+            await grant(node, one)
+            assert (await node.commit(RevokeAccess(name=one.name))).applied
+        await grant(node, *(one for one, _ in GRANTED.values()))
         yield node
 
 
@@ -99,7 +129,6 @@ async def test_who_may_use_which_route(leader: Node, tmp_path: Path) -> None:
     allowed: dict[str, set[str]] = {}
     async with serving(leader) as server:
         routes = {(route.method, route.resource.canonical) for route in server.app.router.routes() if route.resource}
-        routes = {(method, path) for method, path in routes if method != "HEAD"}
         for name, pair in CALLERS.items():
             async with asking(server, leader, tmp_path, pair) as ask:
                 for method, path in routes:
@@ -108,7 +137,14 @@ async def test_who_may_use_which_route(leader: Node, tmp_path: Path) -> None:
                         async with ask(method, path, data=NONSENSE if method == "POST" else None) as answer:
                             if answer.status not in (401, 403):
                                 let_in.add(name)
-    assert allowed == ROUTES
+    assert allowed == ROUTES | {route.replace("GET", "HEAD"): who for route, who in ROUTES.items()}
+    assert set(MAY_CALL) == set(ROUTES)
+
+
+async def test_a_route_without_stated_callers_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(MAY_CALL, "GET /v1/history")
+    async with api(tmp_path) as ask, ask("GET", "/v1/history") as answer:
+        assert (answer.status, (await answer.json())["reason"]) == (403, "not-allowed")
 
 
 async def test_what_a_member_may_request_from_the_leader(leader: Node, tmp_path: Path) -> None:

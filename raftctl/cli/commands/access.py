@@ -1,0 +1,158 @@
+"""`raftctl access`: a credential for each person or job."""
+
+from __future__ import annotations
+
+import enum
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raftctl.cli.app import App, Output
+from raftctl.cli.confirmation import DryRun, Yes, approved, warn
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.render import Cell, Column, console, result, table
+from raftctl.client.selection import CREDENTIALS_VARIABLE
+from raftctl.errors import UsageError
+
+if TYPE_CHECKING:
+    from raftctl.client.cluster import Cluster
+    from raftctl.cluster.state import Credential
+
+app = App(help="Give each person or job a credential of its own.\n\nExample: raftctl access list")
+
+
+class Role(enum.StrEnum):
+    """`AccessRole`, without the time that its import takes."""
+
+    VIEWER = "viewer"
+    OPERATOR = "operator"
+
+
+Name = Annotated[str, typer.Argument(metavar="NAME", help="The person or job, such as alice or nagios.")]
+_RANKS = {"name": 0, "role": 0, "expires": 0, "state": 0, "granted": 2, "granted_by": 1}
+
+
+@app.command()
+@with_options
+def grant(
+    options: Options,
+    name: Name,
+    role: Annotated[Role, typer.Option("--role", help="What the credential allows.")],
+    out: Annotated[Path, typer.Option("--out", metavar="DIR", help="A new or empty directory for the credential.")],
+    expires: Annotated[str, typer.Option("--expires", metavar="DURATION", help="How long it is valid.")] = "365d",
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
+    """Create a credential for a viewer or an operator.
+
+    A viewer can run status, check, history, explain and web. An operator can also switch over, fail over, pause and
+    drain. With RAFTCTL_CREDENTIALS=DIR, raftctl needs no inventory and no SSH, only the members' API port. DIR has
+    neither the CA's key nor a MySQL password. If the command is interrupted, run it again.
+
+    Example: raftctl access grant nagios --role viewer --out nagios --expires 90d
+    """
+    from raftctl.cluster.state import AccessRole
+    from raftctl.operations.access import Granting
+
+    seconds, out, cluster = _seconds_of(expires), out.absolute(), _open(options)
+    granting = Granting(cluster, name, AccessRole(role), out=out, seconds=seconds, timeout=options.timeout)
+    question, changes = f"Give {name} access to {cluster.name}?", not granting.is_done
+    if not approved(question, granting.plan(), options.output, dry_run=dry_run, yes=yes or not changes):
+        return
+    late = granting.carry_out() if changes else []
+    if yes and granting.rise:
+        warn(granting.rise[0])
+    if late:
+        warn(f"not confirmed by {', '.join(late)}: a member accepts the credential once it has heard from the leader")
+    value = _described(granting.grant.credential)
+    lines = [
+        f"{name} has the role {role} in {cluster.name} until {value['expires']}" if changes else granting.plan()[0],
+        f"to use it: {CREDENTIALS_VARIABLE}={shlex.quote(str(out))}",
+    ]
+    result(lines, {**value, "directory": str(out), "changed": changes, "not_applied": late}, options.output)
+
+
+def _seconds_of(duration: str) -> float:
+    from raftctl.cluster.access import SECONDS_MAX
+    from raftctl.inventory.fields import parse_duration
+
+    hint = "give a number with s, m, h or d, such as --expires 90d"
+    try:
+        seconds = parse_duration(duration)
+    except ValueError as error:
+        raise UsageError(f"--expires: {error}", hint=hint) from None
+    if not 1 <= seconds <= SECONDS_MAX:
+        raise UsageError(f"--expires {duration} is not between 1s and {SECONDS_MAX // 86_400}d", hint=hint)
+    return seconds
+
+
+@app.command("list")
+@with_options
+def list_(options: Options) -> None:
+    """List the credentials of viewers and operators.
+
+    Each is valid, expired, or void because the CA has been replaced. Revoked ones are only in `raftctl history`.
+
+    Example: raftctl access list
+    """
+    from raftctl.cluster.maintenance import utc
+    from raftctl.operations.access import listed
+
+    cluster = _open(options)
+    now = cluster.status(options.timeout)
+    found = listed(cluster, now, options.timeout)
+    if not now.quorum.ok:
+        warn(f"{cluster.name} has no quorum, so this list may be out of date")
+    rows = [
+        _described(one) | {"state": found.validity[name], "granted": utc(one.granted_ms), "granted_by": one.granted_by}
+        for name, one in sorted(found.credentials.items())
+    ]
+    if options.output is not Output.TABLE or not rows:
+        text = f"{cluster.name} has no viewer and no operator"
+        result([text], {"cluster": cluster.name, "credentials": rows}, options.output)
+        return
+    columns = [Column(key.upper().replace("_", " "), rank=rank) for key, rank in _RANKS.items()]
+    cells = [[Cell(row[key], "" if row["name"] in found.valid else "yellow") for key in _RANKS] for row in rows]
+    screen = console(wide=options.wide)
+    screen.print(table(columns, cells, screen.width))
+
+
+@app.command()
+@with_options
+def revoke(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """End a credential, and its open connections.
+
+    Names the members that have not confirmed it. A pause or a drain that its holder has begun goes on.
+
+    Example: raftctl access revoke alice
+    """
+    from raftctl.operations import access
+
+    cluster = _open(options)
+    now = cluster.require_quorum(options.timeout)
+    if (found := access.listed(cluster, now, options.timeout).credentials.get(name)) is None:
+        raise UsageError(f"{cluster.name} has no credential of {name!r}", hint="see `raftctl access list`")
+    plan = [f"revoke the credential of {name} ({found.role}), and end its connections to all controllers"]
+    if not approved(f"End {name}'s access to {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
+        return
+    if late := access.revoke(cluster, now, found, options.timeout):
+        until = f"until a member has heard from the leader, {name} can read its status and history, but change nothing"
+        warn(f"not confirmed by {', '.join(late)}: {until}")
+    result([f"revoked the credential of {name}"], {"name": name, "revoked": True, "not_applied": late}, options.output)
+
+
+def _open(options: Options) -> Cluster:
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.lookup import require_administrator
+
+    cluster = open_cluster(options)
+    require_administrator(cluster.inventory)
+    return cluster
+
+
+def _described(credential: Credential) -> dict[str, str]:
+    from raftctl.cluster.maintenance import utc
+
+    return {"name": credential.name, "role": credential.role, "expires": utc(credential.expires_ms)}
