@@ -214,7 +214,7 @@ class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
 class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     """Continue with the remaining members (`survivors`) after the majority is lost for ever.
 
-    An operator writes this command into the log of one stopped survivor. That survivor becomes the only voter.
+    An administrator writes this command into the log of one stopped survivor. That survivor becomes the only voter.
     All other members, even the lost ones, are the `learners`: they start with an empty log.
     `target` becomes the primary (rule R10)."""
 
@@ -224,7 +224,7 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     target: str
     certificate: GTIDSet  # the target's GTID set
     why: str = ""
-    branch: str = ""  # a random id, because two operators may choose the same `incarnation`
+    branch: str = ""  # a random id, because two administrators may choose the same `incarnation`
     promoted: tuple[str, ...] = ()  # survivors that get a vote, and with a mysqld the role `data`
     demoted: tuple[str, ...] = ()  # lost members that lose their vote, and the role `data`
     settings: Settings | None = None  # instead of settings that these roles cannot meet

@@ -181,7 +181,7 @@ class Timers(msgspec.Struct, frozen=True, kw_only=True):
     """The last change of the Raft timers (`raftctl.cluster.timers`). Times are in seconds.
 
     `serial`: grows with each step of a change.
-    `election_timeout`, `heartbeat_interval`: what the operator has asked for. `Settings` has those that hold now.
+    `election_timeout`, `heartbeat_interval`: what the administrator has asked for. `Settings` has those that hold now.
     `pace`: the election timeout by which members send now.
     `lease_timeout`: the longest election timeout under which a lease that may still run was granted."""
 
@@ -256,7 +256,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     cluster: str = ""
     engine: Engine = DEFAULT_ENGINE
     incarnation: int = 1
-    branch: str = ""  # random id from `force-members`, because two operators may choose the same `incarnation`
+    branch: str = ""  # random id from `force-members`, because two administrators may choose the same `incarnation`
     version: int = 0
     phase: Phase = Phase.UNINITIALIZED
     epoch: int = 0

@@ -53,7 +53,7 @@ def timers_of(state: ClusterState) -> Timers:
 
 
 def asked_for(state: ClusterState) -> Settings:
-    """Return the settings as the operator gave them. Their timers may not be in force yet."""
+    """Return the settings as the administrator gave them. Their timers may not be in force yet."""
     return with_times(state.settings, *timers_of(state).wanted)
 
 

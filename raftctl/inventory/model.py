@@ -29,7 +29,7 @@ ADMIN_PASSWORD_VARIABLE = "RAFTCTL_MYSQL_PASSWORD"  # noqa: S105  (a name, not a
 
 
 class ConnectionType(enum.StrEnum):
-    """`ansible_connection`: how the operator's machine reaches a host."""
+    """`ansible_connection`: how the administrator's machine reaches a host."""
 
     SSH = "ssh"
     LOCAL = "local"
@@ -128,7 +128,7 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
 class Backup(msgspec.Struct, frozen=True, kw_only=True):
     """The section `backup`. A text is empty if it is not set, or if its template gave nothing.
 
-    The two files are on the operator's machine, `work_dir` and `restic` on the hosts."""
+    The two files are on the administrator's machine, `work_dir` and `restic` on the hosts."""
 
     repository: Secret = Secret("")
     password_file: str = ""

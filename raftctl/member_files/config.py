@@ -1,7 +1,7 @@
 """Read and write a controller's two files: `controller.yaml` and `secrets.json`.
 
 `raftctl bootstrap` creates them. Only the file's owner may read `secrets.json`.
-The operator's machine also has a `secrets.json`, in the same format.
+The administrator's machine also has a `secrets.json`, in the same format.
 Neither file names its format (`raftctl.formats`): raftctl 1.0.0 must read them, and it refuses unknown keys."""
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ def parse_secrets(data: bytes, *, name: str) -> Secrets:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         if b'"cluster_key"' in data:
             raise EarlierFormatError(name) from None
-        hint = "replace it with a copy from another host of the cluster, or from the operator's machine"
+        hint = "replace it with a copy from another host of the cluster, or from the administrator's machine"
         raise UsageError(f"{name} is damaged: {readable(error)}", hint=hint) from None
 
 

@@ -432,6 +432,6 @@ def zone_text(zone: ZoneTolerance) -> str:
 
 
 def _is_promised(state: ClusterState, zone: ZoneTolerance) -> bool:
-    """The operator may have chosen that writes wait: for a second zone, or for `raftctl failover`."""
+    """The administrator may have chosen that writes wait: for a second zone, or for `raftctl failover`."""
     rest = set(state.lasting_data_members) - set(zone.members)
     return can_commit(state, rest) and (state.is_failover_automatic or state.primary not in zone.members)

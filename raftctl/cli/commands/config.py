@@ -305,7 +305,7 @@ def prefer_again(cluster: Cluster, options: Options) -> None:
 
 
 def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
-    """Return what the operator must know before the change. Raises RefusedError, also in a dry run."""
+    """Return what the administrator must know before the change. Raises RefusedError, also in a dry run."""
     from raftctl.cluster.durability import describe_storage
     from raftctl.cluster.timers import version_for
 

@@ -86,7 +86,7 @@ def force_members(
         say_plan(steps, options.output)
     _show_losses(plan)
     _require_name(cluster.name, confirm, yes=yes)
-    if confirm is None:  # the operator took time to confirm: a lost primary may be back and accept writes
+    if confirm is None:  # the administrator took time to confirm: a lost primary may be back and accept writes
         before, plan = plan, _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=True)
         # A MySQL group may still accept writes, which changes the transaction counts in `losses`: do not compare them.
         if forced.describe(plan, in_group=in_group) != steps or (plan.losses != before.losses and not in_group):

@@ -1,4 +1,4 @@
-"""Run the operator's programs (hooks), and decide when those about a change of primary are due.
+"""Run the administrator's programs (hooks), and decide when those about a change of primary are due.
 
 `outside_fencing` decides about `fence`, and `raftctl.controller.notifications` about `on_event`."""
 

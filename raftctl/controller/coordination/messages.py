@@ -105,7 +105,7 @@ MemberRequest = WriteHistory | PreStop | ShowCertificate
 """All requests that a member may send to the leader.
 
 Each request concerns its sender, whose name the leader reads from the connection's certificate. Any other change needs
-the operator's certificate (controller/api/authority.py)."""
+the certificate of the administrator or an operator (controller/api/authority.py)."""
 
 
 class Ask(msgspec.Struct, frozen=True, tag="ask"):

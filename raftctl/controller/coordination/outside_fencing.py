@@ -1,7 +1,7 @@
 """Fence the old primary from another host, if the old primary's controller is silent.
 
 The Raft leader tries SQL first. A leader without MySQL has no password, so other members run the SQL.
-If SQL fails, the leader runs the operator's program (`hooks.fence`), which may power off the old primary.
+If SQL fails, the leader runs the administrator's program (`hooks.fence`), which may power off the old primary.
 
 Promotion never waits for this fencing, which only disconnects clients sooner. Failover is safe without it:
 the old primary cannot finish a write after its replicas stop acknowledging (rule R3)."""

@@ -1,4 +1,4 @@
-"""What controller, watchdog and the operator's commands tell each other about the VIP. Standard library only.
+"""What controller, watchdog and the administrator's commands tell each other about the VIP. Standard library only.
 
 No file is synced: after a loss of power, mysqld starts read-only and the host has no VIP."""
 

@@ -14,6 +14,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import MAGIC, binlog_files, open_binlog
 from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.connection.errors import without_passwords
 from raftctl.mysql.observe.files import ServerFiles
 
 ORIGINS_PER_SECOND: Final = 10_000_000  # a group's origin is the Unix time of its bootstrap, in units of 100 ns
@@ -40,13 +41,12 @@ _FIRST_VIEWS: Final = """
 SELECT DATA AS text FROM performance_schema.error_log WHERE ERROR_CODE = 'MY-011503' AND DATA LIKE '% on view %:1.%'
 """
 _FIRST_VIEW: Final = re.compile(r" on view (\d+):1\.")
-_CREDENTIALS: Final = re.compile(r"\b(IDENTIFIED|PASSWORD FOR)\b.*", re.IGNORECASE)
 
 
 def shown(message: str) -> str:
-    """Return a replication error as one short line. It may quote a statement with a password's hash: cut that off."""
+    """Return a replication error as one short line."""
     line = " ".join(message.removeprefix("Plugin group_replication reported: ").split())
-    return _CREDENTIALS.sub(r"\1 ...", line)[:_TEXT_MAX]
+    return without_passwords(line)[:_TEXT_MAX]
 
 
 def read_errors(conn: Connection, view: GroupView, *, timeout: float | None) -> GroupView:

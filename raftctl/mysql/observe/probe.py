@@ -21,7 +21,7 @@ from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.errors import MySQLError
 from raftctl.mysql.blockers import owned_by
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE
+from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, without_passwords
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
 
@@ -266,7 +266,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
         receiver_error_code=first["receiver_error_code"],
         receiver_error=first["receiver_error"],
         applier_error_code=code,
-        applier_error=text,
+        applier_error=without_passwords(text),
         apply_lag_seconds=_lag(rows, running=running, all_applied=all_applied),
         heard_seconds=max(0.0, float(first["now_s"] - first["heard_s"])) if first["heard_s"] else None,
     )

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.connection.errors import NotApplied, NotVerified
+from raftctl.mysql.connection.errors import NotApplied, NotVerified, without_passwords
 from raftctl.mysql.connection.sessions import end_own_sessions, end_sessions
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.connection.version import ServerVersion
@@ -321,4 +321,6 @@ def _applier_error(conn: Connection) -> str:
         " FROM performance_schema.replication_applier_status_by_worker"
         " WHERE CHANNEL_NAME = '' AND LAST_ERROR_NUMBER <> 0"
     )
-    return f"{rows[0]['text']} (MySQL error {rows[0]['code']})" if rows else "no error is recorded"
+    if not rows:
+        return "no error is recorded"
+    return f"{without_passwords(rows[0]['text'])} (MySQL error {rows[0]['code']})"

@@ -178,6 +178,11 @@ def test_lag_is_zero_when_all_is_applied_and_none_when_unknown(
     assert channel_of(worker, executed=executed).apply_lag_seconds == lag
 
 
+def test_an_appliers_error_shows_no_hash_of_a_password() -> None:
+    failed = {"worker_error_code": 1396, "worker_error": "Query: 'CREATE USER a IDENTIFIED WITH 'x' AS '$A$\nhash''"}
+    assert channel_of(failed).applier_error == "Query: 'CREATE USER a IDENTIFIED ..."
+
+
 def test_a_workers_error_wins_over_the_coordinators() -> None:
     coordinator = {"coordinator_error_code": 1032, "coordinator_error": "Coordinator stopped because ..."}
     failed = {"worker_error_code": 1032, "worker_error": "Can't find record in 't'"}

@@ -226,6 +226,15 @@ async def test_an_introduction_neither_replaces_a_member_nor_relies_on_an_outdat
     assert not node.known.introduced(MemberList(3, after), me=Subject("w1"), sender=Subject("w4", uid), issued_at=1001)
 
 
+async def test_a_credential_cannot_become_a_guest(tmp_path: Path) -> None:
+    before, after = replaced()
+    save_list(tmp_path, MemberList(1, before), at=1000.0)
+    known, sender = controller(tmp_path, "w1", before).known, Subject.of_credential("w4", after["w4"].uid)
+    for listed in (after["w4"], msgspec.structs.replace(after["w4"], name=sender.name)):
+        offered = MemberList(3, after | {sender.name: listed})
+        assert not known.introduced(offered, me=Subject("w1"), sender=sender, issued_at=1001.0)
+
+
 async def test_a_guest_stays_while_the_log_catches_up(tmp_path: Path) -> None:
     before, after = replaced()
     save_list(tmp_path, MemberList(1, before), at=1000.0)
