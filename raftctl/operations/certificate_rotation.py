@@ -15,7 +15,7 @@ An interrupted rotation continues when you run it again. The files on this machi
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,7 +27,7 @@ from raftctl.bootstrap.existing_cluster import current_state
 from raftctl.bootstrap.set_up import write_pair
 from raftctl.client.api import ApiClient
 from raftctl.client.dial import dial_either_way
-from raftctl.client.waiting import wait_until_used
+from raftctl.client.waiting import on_all, wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.errors import RaftctlError
 from raftctl.hosts.reach import reach
@@ -48,14 +48,14 @@ def rotate_certificates(cluster: ClusterInventory, timeout: float, *, authority:
     names = ", ".join(host.name for host in cluster.hosts)
     renewed = [f"create new certificates for {names}", f"renew the operator's certificate in {directory}"]
     if not authority and not is_unfinished(directory):
-        return [Step(lambda: _CertificateRotation(cluster, timeout).renew(), plan=renewed)]
+        return [Step(lambda: CertificateRotation(cluster, timeout).renew(), plan=renewed)]
     plan = [
         f"create a new certificate authority in {directory}; {names} trust it and the old one",
         *renewed,
         "stop trusting the old authority: all certificates that it signed become invalid",
         f"afterwards, copy {directory}/ca.crt to HAProxy and Prometheus yourself; they keep working in the meantime",
     ]
-    return [Step(lambda: _CertificateRotation(cluster, timeout).replace_authority(), plan=plan)]
+    return [Step(lambda: CertificateRotation(cluster, timeout).replace_authority(), plan=plan)]
 
 
 def is_unfinished(directory: Path) -> bool:
@@ -65,15 +65,17 @@ def is_unfinished(directory: Path) -> bool:
     return several or (directory / f"{_NEXT}.crt").exists()
 
 
-class _CertificateRotation:
-    def __init__(self, cluster: ClusterInventory, timeout: float) -> None:
+class CertificateRotation:
+    """With the members' `uids`, it works on the hosts of `cluster` even if they are not all members."""
+
+    def __init__(self, cluster: ClusterInventory, timeout: float, uids: Mapping[str, str] | None = None) -> None:
         self._cluster = cluster
         self._directory = cluster.credentials
         self._timeout = timeout
         self._now = dt.datetime.now(dt.UTC)
         self._dial = dial_either_way(cluster)
         self._fix_operator()
-        self._members = dict(current_state(self._api(), cluster).members)
+        self._uids = uids or {name: one.uid for name, one in current_state(self._api(), cluster).members.items()}
 
     def renew(self) -> Iterator[Step]:
         """Create new certificates, signed by the existing certificate authority."""
@@ -92,8 +94,22 @@ class _CertificateRotation:
             if not cluster_ca.is_signed_by(certificate, new):
                 yield Step(partial(self._give_certificate, host, authority), f"{host.name}: writing a new certificate")
         for host in self._cluster.hosts:
-            yield Step(partial(self._give_authorities, host, new), f"{host.name}: dropping the old authority")
+            yield Step(partial(self.give_authorities, host, new), f"{host.name}: dropping the old authority")
         own_files.save(self._directory, {"ca.crt": new})
+
+    def give_certificates_at_once(self) -> None:
+        """Do step 3 on all hosts together, if other members do not trust the new authority.
+
+        A leader among those must lose its majority before it can take a host with a new certificate for lost."""
+        on_all(partial(self._give_certificate, authority=self._read("ca")), self._cluster.hosts)
+
+    def admit(self, host: InventoryHost, trusted: bytes) -> None:
+        """Do all steps on a host that has missed them. `trusted`: its authorities. Its files match at each moment."""
+        authority = self._read("ca")
+        both = cluster_ca.bundle(trusted, authority.certificate)
+        reach(host).write_file(HostLayout(host.directory).authority, both, mode=0o644)
+        self._give_certificate(host, authority)
+        self.give_authorities(host, authority.certificate)
 
     def _introduce(self) -> Iterator[Step]:
         """Make all hosts trust the new authority, then make it the one that signs certificates."""
@@ -103,20 +119,20 @@ class _CertificateRotation:
         new = self._read(_NEXT)
         both = cluster_ca.bundle(new.certificate, (self._directory / "ca.crt").read_bytes())
         for host in self._cluster.hosts:
-            yield Step(partial(self._give_authorities, host, both), f"{host.name}: trusting the new authority too")
+            yield Step(partial(self.give_authorities, host, both), f"{host.name}: trusting the new authority too")
         save = partial(self._write, "ca", new._replace(certificate=both))
         yield Step(save, f"saving the new authority in {self._directory}")
         self._write("client", cluster_ca.issue_operator(new, now=self._now))
         for kind in ("crt", "chain", "key"):
             (self._directory / f"{_NEXT}.{kind}").unlink(missing_ok=True)
 
-    def _give_authorities(self, host: InventoryHost, certificates: bytes) -> None:
+    def give_authorities(self, host: InventoryHost, certificates: bytes) -> None:
         reach(host).write_file(HostLayout(host.directory).authority, certificates, mode=0o644)
         wanted = tuple(sorted(cluster_ca.serials(certificates)))
         self._wait(host, lambda facts: facts.certificate is not None and facts.certificate.authorities == wanted)
 
     def _give_certificate(self, host: InventoryHost, authority: KeyPair) -> None:
-        uid = self._members[host.name].uid
+        uid = self._uids[host.name]
         pair = cluster_ca.issue_node(authority, host.name, host.address, now=self._now, uid=uid)
         write_pair(host, pair)
         serial = cluster_ca.serials(pair.certificate)[0]
@@ -128,8 +144,7 @@ class _CertificateRotation:
         def problem(facts: MemberFacts) -> str:
             return "" if done(facts) else "it still uses the old ones"
 
-        member = self._members[host.name]
-        wait_until_used(self._api(), member, "certificates", timeout=self._timeout, problem=problem)
+        wait_until_used(self._api(), host.member, "certificates", timeout=self._timeout, problem=problem)
 
     def _fix_operator(self) -> None:
         """Replace the operator's certificate if its key does not match.

@@ -14,7 +14,7 @@ An interrupted rotation continues when you run it again."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -23,11 +23,12 @@ import msgspec
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import current_state
+from raftctl.client.api import ApiClient
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.client.waiting import wait_until_used
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.names import ADMIN_USER
+from raftctl.cluster.names import ADMIN_USER, replication_user
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.errors import RefusedError
@@ -35,7 +36,8 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, remote_users
+from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, missing_accounts, remote_users
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import fingerprint
@@ -72,16 +74,16 @@ def rotate_passwords(cluster: ClusterInventory, progress: Progress, timeout: flo
 
 
 class _PasswordRotation:
-    def __init__(self, cluster: ClusterInventory, progress: Progress, timeout: float) -> None:
+    def __init__(self, cluster: ClusterInventory, progress: Progress, timeout: float, state: ClusterState | None = None) -> None:
         self._cluster = cluster
         self._progress = progress
         self._timeout = timeout
         self._current = cluster.credentials / "secrets.json"
         self._next = cluster.credentials / own_files.NEXT_SECRETS
         self._api = api_of(cluster)
-        self._state = _require_steady(current_state(self._api, cluster))
+        self._state = state or _require_steady(current_state(self._api, cluster))
         self._hosts = [host for host in cluster.hosts if host.has_mysql]  # a witness has no passwords
-        uids = {host.name: self._state.members[host.name].uid for host in self._hosts}
+        uids = {name: member.uid for name, member in self._state.members.items() if member.mysql}
         self._users = {ADMIN_USER: "", **remote_users(uids)}
 
     def steps(self) -> Iterator[Step]:
@@ -90,9 +92,9 @@ class _PasswordRotation:
             renewed = msgspec.structs.replace(load_secrets(self._current), mysql_key=own_files.new_key())
             own_files.save(self._next.parent, {self._next.name: dump_secrets(renewed)})
         old, new = load_secrets(self._current), load_secrets(self._next)
+        for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
+            yield Step(partial(patiently, partial(self._add, host, old, new)))
         if old != new:
-            for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
-                yield Step(partial(patiently, partial(self._add, host, old, new)))
             save = partial(own_files.save, self._current.parent, {self._current.name: dump_secrets(new)})
             yield Step(save, f"saving the new passwords in {self._cluster.credentials}")
         yield from self._distribute(new)
@@ -150,9 +152,71 @@ class _PasswordRotation:
                 write = partial(machine.write_file, path, data, mode=0o600)
                 yield Step(write, f"{host.name}: writing the new passwords")
             wait_until_used(self._api, host.member, "passwords", timeout=self._timeout, problem=check)
-            formation.wait_until_healthy(
-                self._api, members, timeout=self._timeout, progress=self._progress, tolerated=tolerated
-            )
+            self._wait_until_healthy(tolerated)
+
+    def _wait_until_healthy(self, tolerated: Collection[tuple[IssueCode, str | None]]) -> None:
+        formation.wait_until_healthy(
+            self._api, self._cluster.members(), timeout=self._timeout, progress=self._progress, tolerated=tolerated
+        )
+
+
+class PasswordRecovery(_PasswordRotation):
+    """The rotation for `access recover`: `cluster` has only the hosts that replicate, and any others follow later.
+
+    `in_use`: each host's secrets. They differ if the lost directory was in the middle of a rotation."""
+
+    def __init__(
+        self,
+        cluster: ClusterInventory,
+        progress: Progress,
+        timeout: float,
+        state: ClusterState,
+        in_use: Mapping[str, Secrets],
+    ) -> None:
+        super().__init__(cluster, progress, timeout, state)
+        self._in_use = in_use
+
+    def catch_up(self, host: InventoryHost, api: ApiClient, *, is_cloning: bool) -> None:
+        """Do all steps on one host, without waiting for its replication. Can be repeated. Raises RaftctlError."""
+        new = load_secrets(self._current)
+        if is_cloning and not _can_log_in(host, new):
+            raise RefusedError("CLONE is replacing its accounts", reason="change-under-way")
+        data = dump_secrets(new)
+
+        def problem(facts: MemberFacts) -> str:
+            return "" if facts.secrets == facts.watchdog_secrets == fingerprint(data) else "it has not read them yet"
+
+        patiently(partial(self._add, host, new, new))
+        reach(host).write_file(HostLayout(host.directory).secrets, data, mode=0o600)
+        wait_until_used(api, host.member, "passwords", timeout=self._timeout, problem=problem)
+        patiently(partial(self._drop, host, new))
+
+    def _add(self, host: InventoryHost, old: Secrets, new: Secrets) -> None:
+        if _can_log_in(host, new):
+            return
+        self._progress(f"{host.name}: adding the new passwords")
+        old = self._in_use[host.name]
+        theirs = {replication_user(name): secrets for name, secrets in self._in_use.items()}
+        with log_in(own_endpoint(host, old)) as conn:
+            users = self._existing(conn)
+            # MySQL retains the later of two passwords. After an interrupted rotation, the earlier one is in use.
+            add_passwords(conn, {user: theirs.get(user, old).password(user, uid) for user, uid in users.items()})
+            add_passwords(conn, {user: new.password(user, uid) for user, uid in users.items()})
+
+    def _drop(self, host: InventoryHost, new: Secrets) -> None:
+        """Set the new passwords once more: a controller that had the old ones may have repaired an account."""
+        with log_in(own_endpoint(host, new)) as conn:
+            users = self._existing(conn)
+            add_passwords(conn, {user: new.password(user, uid) for user, uid in users.items()})
+            drop_earlier_passwords(conn, users)
+
+    def _existing(self, conn: Connection) -> dict[str, str]:
+        """A host that was away lacks the accounts of newer members."""
+        missing = missing_accounts(conn, self._users.keys() - {ADMIN_USER}, timeout=CALL_SECONDS)
+        return {user: uid for user, uid in self._users.items() if user not in missing}
+
+    def _wait_until_healthy(self, tolerated: Collection[tuple[IssueCode, str | None]]) -> None:
+        """That the host replicates is enough: no other problem may keep stolen passwords valid."""
 
 
 def uses_old_secrets(facts: MemberFacts, wanted: str) -> str:

@@ -48,12 +48,12 @@ def end_own_sessions(conn: Connection, *, spare: Collection[int], timeout: float
 
     def others() -> frozenset[int]:
         found = sessions_of(conn, conn.endpoint.user) - spared
-        return found - _watchers(conn, found) if found else found
+        return found - watchers(conn, found) if found else found
 
     return end_sessions(conn, others, timeout=timeout)
 
 
-def _watchers(conn: Connection, sessions: Collection[int]) -> set[int]:
+def watchers(conn: Connection, sessions: Collection[int]) -> set[int]:
     rows = conn.query(
         "SELECT PROCESSLIST_ID AS id FROM performance_schema.session_connect_attrs"  # noqa: S608 (only placeholders)
         f" WHERE PROCESSLIST_ID IN ({', '.join(['%s'] * len(sessions))}) AND ATTR_NAME = 'program_name'"
