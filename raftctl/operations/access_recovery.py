@@ -66,7 +66,7 @@ class AccessRecovery:
             mark = None  # those hosts were removed or repaired, so this is a new loss
         self.is_new = mark is None
         self.began = mark.began if mark else f"{self._now:%Y-%m-%d %H:%M} UTC"
-        self.left = {name: "" for name in names if mark is None or name in mark.left}
+        self.left = {name: _unfinished(name) for name in names if mark is None or name in mark.left}
         self.replaces_authority = self.is_new or is_unfinished(self._directory)
         self._replaces_passwords = self.is_new or (self._directory / files.NEXT_SECRETS).exists()
         self.aside: Path | None = None
@@ -131,7 +131,7 @@ class AccessRecovery:
                 trust = partial(rotation.give_authorities, one.host, trusted)
                 yield Step(trust, f"{name}: trusting the new authority too")
         for name, one in self._found.late.items():
-            self.left.setdefault(name, "")
+            self.left.setdefault(name, _unfinished(name))
             recovery.save(self._directory, self.began, self.left)
             if one.mysql_state in UP_STATES:  # first: an attempt to join a group with an old password takes a minute
                 yield from self._settle(one, one.api, is_idle=True)
@@ -224,7 +224,8 @@ class AccessRecovery:
                 self._passwords().catch_up(one.host, api, is_cloning=one.mysql_state is MySQLState.REBUILDING)
                 with log_in(own_endpoint(one.host, secrets)) as conn:
                     end_old_logins(conn, replicas=replicas, cloning=cloning, local=is_idle, timeout=CALL_SECONDS)
-                self._settled[name] = secrets
+                if self._found.state.members:  # else the replication accounts were not known
+                    self._settled[name] = secrets
             except RaftctlError as error:
                 self.left[name] = of_member(name, f"its mysqld may have the old passwords: {error}")
 
@@ -241,6 +242,10 @@ class AccessRecovery:
         found, state = self._found, self._found.state
         in_use = {name: one.secrets for name, one in found.reached.items() if one.secrets is not None}
         return PasswordRecovery(found.only(working(state, found.facts)), self._progress, self._timeout, state, in_use)
+
+
+def _unfinished(name: str) -> str:
+    return f"{name}: not all of its secrets are replaced"
 
 
 def _why_not_up(facts: MemberFacts) -> str:
