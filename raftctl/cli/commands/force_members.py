@@ -64,6 +64,7 @@ def force_members(
     from raftctl.client.lookup import managed_cluster
     from raftctl.cluster.state import Engine
     from raftctl.operations import force_members as forced
+    from raftctl.operations.access import valid_names
     from raftctl.planner.forced import ForceReason
     from raftctl.planner.region import inventory_notes, members_in
 
@@ -85,7 +86,7 @@ def force_members(
         say_plan(steps, options.output)
     _show_losses(plan)
     _require_name(cluster.name, confirm, yes=yes)
-    if confirm is None:  # the operator took time to confirm: a lost primary may be back and accept writes
+    if confirm is None:  # the administrator took time to confirm: a lost primary may be back and accept writes
         before, plan = plan, _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=True)
         # A MySQL group may still accept writes, which changes the transaction counts in `losses`: do not compare them.
         if forced.describe(plan, in_group=in_group) != steps or (plan.losses != before.losses and not in_group):
@@ -99,6 +100,9 @@ def force_members(
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
     swap = plan.swap
     notes = [*swap.changes, *inventory_notes(cluster.members().values(), (*swap.promoted, *swap.demoted))]
+    if holders := valid_names(cluster, {plan.target: cluster.host(plan.target).member}):
+        lacks = "the survivors' log may lack a grant, or a revocation from another machine"
+        notes.append(f"{lacks}. It gives access to {', '.join(holders)}: see `raftctl access list`")
     result([text, *notes], value | ({"notes": notes} if notes else {}), options.output)
 
 
