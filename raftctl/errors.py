@@ -9,6 +9,8 @@ from collections.abc import Iterable
 
 from raftctl import __version__
 
+OR_RECOVER = "If it is lost, run `raftctl access recover`"  # ends a hint to copy the administrator's directory
+
 
 class RaftctlError(Exception):
     """An error to show to the user.

@@ -175,7 +175,7 @@ def _require_ours(cluster: ClusterInventory, used: Mapping[str, str], ours: Secr
             f"the MySQL passwords on {', '.join(others)} differ from those in {cluster.credentials}",
             reason="other-passwords",
             hint="copy that directory from the machine where you last ran `raftctl rotate passwords`. "
-            "If you have no such copy, take secrets.json from raftctl_dir on one of these hosts",
+            "If you have no such copy, or if these hosts have missed a recovery, run `raftctl access recover`",
         )
 
 

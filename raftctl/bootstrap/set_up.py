@@ -325,7 +325,8 @@ def hosts_to_renew(
             raise RefusedError(
                 f"{host.name} does not use the certificate authority in {cluster.credentials}",
                 reason="other-authority",
-                hint="your directory may be outdated: copy it from the machine where you last renewed the authority",
+                hint="your directory may be outdated: copy it from the machine where you last renewed the authority. "
+                "If it is lost, or if this host has missed a recovery, run `raftctl access recover`",
             )
         if not cluster_ca.is_accepted(seen.certificate, authority, now=now):
             found.append(host)

@@ -23,7 +23,7 @@ import msgspec
 from raftctl import tls
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.state import Member
-from raftctl.errors import HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
+from raftctl.errors import OR_RECOVER, HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.waiting import Deadline
 
 T = TypeVar("T")
@@ -107,7 +107,8 @@ class ApiClient:
             if not (directory / "ca.crt").exists():
                 raise NoCertificatesError(
                     f"no certificates of the cluster in {directory}",
-                    hint="run `raftctl bootstrap`, or copy the directory from the machine where you ran it",
+                    hint="run `raftctl bootstrap`, or copy the directory from the machine where you ran it. "
+                    + OR_RECOVER,
                 )
             if key.exists() and key.stat().st_mode & 0o077:
                 raise UsageError(
@@ -121,7 +122,8 @@ class ApiClient:
             context = tls.client_context(directory / "ca.crt", directory / "client.crt", key)
         except UsageError as error:
             raise UsageError(
-                str(error), hint="copy the directory again from the machine where you ran `raftctl bootstrap`"
+                str(error),
+                hint=f"copy the directory again from the machine where you ran `raftctl bootstrap`. {OR_RECOVER}",
             ) from None
         return cls(context, dial=dial)
 

@@ -60,7 +60,7 @@ class AccessRecovery:
         self._now = dt.datetime.now(dt.UTC)
         self._found = survey(cluster, {})
         self._settled: dict[str, Secrets] = {}  # the only passwords that these hosts accept
-        mark = recovery.load(self._directory, self._found.cluster_id, self._found.trusted)
+        mark = recovery.load(self._directory, self._found.cluster_id, self._found.issuers)
         names = list(cluster.members())
         if mark and mark.is_waiting and not any(self._is_behind(name) for name in mark.left if name in names):
             mark = None  # those hosts were removed or repaired, so this is a new loss
@@ -120,7 +120,7 @@ class AccessRecovery:
     def _create(self, secrets: Secrets) -> None:
         if recovery.old_files(self._directory):
             self.aside = recovery.set_aside(self._directory, self._now)
-        recovery.create(self._cluster, self._found.trusted, secrets, self._now)
+        recovery.create(self._cluster, self._found.issuers, secrets, self._now)
         recovery.save(self._directory, self.began, self.left)
 
     def _introduce(self) -> Iterator[Step]:

@@ -81,8 +81,10 @@ class Survey:
         return newest_state(self.facts.values()) or ClusterState()
 
     @property
-    def trusted(self) -> bytes:
-        return cluster_ca.bundle(*(one.authorities for one in self.inside.values()))
+    def issuers(self) -> bytes:
+        """The CAs that the hosts need to accept each other. One of them may still trust a void CA as well."""
+        hosts = self.inside.values()
+        return cluster_ca.bundle(*(cluster_ca.issuer_of(one.certificate, one.authorities) for one in hosts))
 
     @property
     def cluster_id(self) -> str:

@@ -40,13 +40,13 @@ _NEXT: Final = "ca-next"
 
 
 def rotate_certificates(cluster: ClusterInventory, timeout: float, *, authority: bool) -> list[Step]:
-    """Return the steps that replace the certificates of all members and of the operator.
+    """Return the steps that replace the certificates of all members and of the administrator.
 
     `authority`: also replace the certificate authority; then all old certificates become invalid. `timeout` is for each
     member, in seconds. The steps refuse if a member does not answer."""
     directory = cluster.credentials
     names = ", ".join(host.name for host in cluster.hosts)
-    renewed = [f"create new certificates for {names}", f"renew the operator's certificate in {directory}"]
+    renewed = [f"create new certificates for {names}", f"renew the administrator's certificate in {directory}"]
     if not authority and not is_unfinished(directory):
         return [Step(lambda: CertificateRotation(cluster, timeout).renew(), plan=renewed)]
     plan = [
@@ -147,7 +147,7 @@ class CertificateRotation:
         wait_until_used(self._api(), host.member, "certificates", timeout=self._timeout, problem=problem)
 
     def _fix_operator(self) -> None:
-        """Replace the operator's certificate if its key does not match.
+        """Replace the administrator's certificate if its key does not match.
 
         An interrupted rotation can leave such a pair, which no controller accepts."""
         client = own_files.read_pair(self._directory, "client")

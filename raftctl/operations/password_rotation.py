@@ -74,7 +74,9 @@ def rotate_passwords(cluster: ClusterInventory, progress: Progress, timeout: flo
 
 
 class _PasswordRotation:
-    def __init__(self, cluster: ClusterInventory, progress: Progress, timeout: float, state: ClusterState | None = None) -> None:
+    def __init__(
+        self, cluster: ClusterInventory, progress: Progress, timeout: float, state: ClusterState | None = None
+    ) -> None:
         self._cluster = cluster
         self._progress = progress
         self._timeout = timeout

@@ -167,8 +167,8 @@ def _ownership(host: InventoryHost, found: HostFacts, secrets: Secrets) -> Itera
             host.name,
             "controller",
             f"its controller is in the cluster {found.config.cluster}, but your credentials are for another cluster",
-            "copy the .raftctl directory from the machine that bootstrapped that cluster, or remove the controller "
-            "with playbooks/uninstall.yml",
+            "copy the .raftctl directory from the machine that bootstrapped that cluster. If it is lost, run "
+            "`raftctl access recover`. To begin a new cluster, remove the controller with playbooks/uninstall.yml",
         )
 
 

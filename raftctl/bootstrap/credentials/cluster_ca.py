@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from raftctl.errors import UsageError
+from raftctl.errors import OR_RECOVER, UsageError
 from raftctl.tls import ADMINISTRATOR, BACKDATED_SECONDS, Subject, authority_name, common_name
 
 _AUTHORITY_LIFE = dt.timedelta(days=20 * 365)
@@ -24,7 +24,9 @@ _LIFE = dt.timedelta(days=10 * 365)
 _RENEW_BEFORE_END = dt.timedelta(days=365)
 _CLOCK_SKEW = dt.timedelta(seconds=BACKDATED_SECONDS)
 _CHAIN_MAX = 10  # every TLS handshake sends the chain
-COPY_DIRECTORY = "copy the whole directory from the machine where you last ran `raftctl bootstrap` or `rotate`"
+COPY_DIRECTORY = (
+    "copy the whole directory from the machine where you last ran `raftctl bootstrap` or `rotate`. " + OR_RECOVER
+)
 
 
 class KeyPair(NamedTuple):
@@ -115,6 +117,12 @@ def is_signed_by(certificate: bytes, authority: bytes) -> bool:
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
+
+
+def issuer_of(certificate: bytes, authorities: bytes) -> bytes:
+    """Return the one of `authorities` that signed the certificate, b"" if none did."""
+    found = map(_pem, x509.load_pem_x509_certificates(authorities))
+    return next((authority for authority in found if is_signed_by(certificate, authority)), b"")
 
 
 def days_left(certificates: bytes, *, now: dt.datetime) -> float | None:

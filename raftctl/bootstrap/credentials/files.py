@@ -1,4 +1,4 @@
-"""The operator's directory: `.raftctl/CLUSTER/` beside the inventory.
+"""The administrator's directory: `.raftctl/CLUSTER/` beside the inventory.
 
     ca.crt ca.key          the cluster's certificate authority (CA); in a rotation, ca.crt has both CAs
     ca.chain               links the current CA to earlier CAs, for clients that still trust an old CA

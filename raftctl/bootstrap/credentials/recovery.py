@@ -1,6 +1,6 @@
 """The administrator's directory during `raftctl access recover`.
 
-It begins as both rotations would leave it halfway: ca.crt has the new CA and those that the hosts trust, secrets.json
+It begins as both rotations would leave it halfway: ca.crt has the new CA and those that the hosts use, secrets.json
 has the hosts' passwords, and secrets-next.json the new ones. recovery.json tells it from a directory that must become
 void, and stays until the last host has been brought in."""
 
@@ -33,8 +33,8 @@ class Mark(msgspec.Struct, frozen=True):
     is_waiting: bool = False
 
 
-def load(directory: Path, cluster_id: str, trusted: bytes) -> Mark | None:
-    """Return the mark of a recovery that can go on. `trusted`: the CAs that the cluster trusts now.
+def load(directory: Path, cluster_id: str, issuers: bytes) -> Mark | None:
+    """Return the mark of a recovery that can go on. `issuers`: the CAs of the hosts' certificates.
 
     None if the directory is damaged, or if a CA was made elsewhere since: to go on would revive a void one."""
     try:
@@ -44,7 +44,7 @@ def load(directory: Path, cluster_id: str, trusted: bytes) -> Mark | None:
             return None
         paths = [directory / "secrets.json", *directory.glob(files.NEXT_SECRETS)]
         is_ours = all(load_secrets(path).cluster_id == cluster_id for path in paths)
-        is_latest = set(cluster_ca.serials(trusted)) <= set(cluster_ca.serials(authority.certificate))
+        is_latest = set(cluster_ca.serials(issuers)) <= set(cluster_ca.serials(authority.certificate))
     except (OSError, ValueError, msgspec.DecodeError, RaftctlError):
         return None
     return mark if is_ours and is_latest else None
@@ -76,10 +76,10 @@ def set_aside(directory: Path, now: dt.datetime) -> Path:
     return aside
 
 
-def create(cluster: ClusterInventory, trusted: bytes, secrets: Secrets, now: dt.datetime) -> None:
+def create(cluster: ClusterInventory, issuers: bytes, secrets: Secrets, now: dt.datetime) -> None:
     """Write a new directory without its mark, for hosts that have these CAs and `secrets`. Raises HostError."""
     authority = cluster_ca.create_authority(cluster.name, now=now)
-    both = authority._replace(certificate=cluster_ca.bundle(authority.certificate, trusted))
+    both = authority._replace(certificate=cluster_ca.bundle(authority.certificate, issuers))
     new = files.files_of("ca", both) | files.files_of("client", cluster_ca.issue_operator(authority, now=now))
     new["secrets.json"] = dump_secrets(secrets)
     new[files.NEXT_SECRETS] = dump_secrets(msgspec.structs.replace(secrets, mysql_key=files.new_key()))

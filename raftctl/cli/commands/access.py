@@ -12,6 +12,7 @@ import typer
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, warn
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import Cell, Column, console, result, table
 from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.errors import UsageError
@@ -19,6 +20,8 @@ from raftctl.errors import UsageError
 if TYPE_CHECKING:
     from raftctl.client.cluster import Cluster
     from raftctl.cluster.state import Credential
+    from raftctl.inventory.model import ClusterInventory
+    from raftctl.operations.access_recovery import AccessRecovery
 
 app = App(help="Give each person or job a credential of its own.\n\nExample: raftctl access list")
 
@@ -31,6 +34,15 @@ class Role(enum.StrEnum):
 
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The person or job, such as alice or nagios.")]
+Prepare = Annotated[
+    bool,
+    typer.Option("--prepare", help="Stop when both the new and the old directory work, to give HAProxy the new CA."),
+]
+
+_WITH_OLD_CA = (
+    "With only the old CA, HAProxy keeps the primary but follows no failover, "
+    "and with --health-checks it closes all connections"
+)
 _RANKS = {"name": 0, "role": 0, "expires": 0, "state": 0, "granted": 2, "granted_by": 1}
 
 
@@ -141,6 +153,69 @@ def revoke(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
         until = f"until a member has heard from the leader, {name} can read its status and history, but change nothing"
         warn(f"not confirmed by {', '.join(late)}: {until}")
     result([f"revoked the credential of {name}"], {"name": name, "revoked": True, "not_applied": late}, options.output)
+
+
+@app.command()
+@with_options
+def recover(options: Options, prepare: Prepare = False, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Replace a lost or stolen administrator's directory.
+
+    Needs only the inventory, and root's SSH to a majority of the voters. All old certificates and the old passwords of
+    raftctl's MySQL accounts become void. Nothing restarts. Run it again if interrupted, and when a missing host is
+    back. It pauses for you to give HAProxy the new CA; --yes does not, so use --prepare first.
+
+    Example: raftctl access recover --dry-run
+    """
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.operations.access_recovery import TIMEOUT_SECONDS, AccessRecovery
+    from raftctl.runner.steps import operation, plan_of
+
+    cluster = managed_cluster(options)
+    with operation(cluster, "access recover", dry_run=dry_run) as runner:
+        recovery = AccessRecovery(cluster, runner.progress, options.timeout or TIMEOUT_SECONDS)
+        first, rest = recovery.preparing(), [] if prepare else recovery.voiding()
+        notice = [_install(cluster)] if recovery.replaces_authority else []
+        plan = [*plan_of(first), *(f"you {text}" for text in notice), *plan_of(rest)]
+        if not approved(f"Recover the access to {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
+            return
+        with shown() as progress:
+            runner.run(first, progress)
+        if rest and notice:
+            warn(notice[0])
+            if not yes and not typer.confirm("Is that done, or is there no HAProxy?", err=True):
+                rest = []
+        with shown() as progress:
+            runner.run(rest, progress)
+    _report(options, cluster, recovery, is_prepared=not rest)
+
+
+def _install(cluster: ClusterInventory) -> str:
+    return f"copy {cluster.credentials}/ca.crt to HAProxy and Prometheus, and reload them. {_WITH_OLD_CA}"
+
+
+def _report(options: Options, cluster: ClusterInventory, recovery: AccessRecovery, *, is_prepared: bool) -> None:
+    directory, left = cluster.credentials, ", ".join(recovery.left)
+    lines = [f"{directory} is the new administrator's directory of {cluster.name}: back it up"]
+    if not recovery.is_new:
+        lines = [f"continued the recovery of {recovery.began}; to void {directory} too, move it away and recover again"]
+    if recovery.aside:
+        lines.append(f"the old files are in {recovery.aside}")
+    if is_prepared:
+        lines.append(f"the old directory still works on {left}: run `raftctl access recover` to void it")
+    elif left:
+        lines += [f"the old directory is void, but STILL WORKS on {left}", *recovery.left.values()]
+        lines.append(f"to bring {left} back into the cluster, run `raftctl access recover` again")
+    else:
+        lines.append("the old directory is void on all hosts, and so are the credentials that it granted")
+    lines.append(f"now {_install(cluster)}" if recovery.replaces_authority else f"if not done yet, {_install(cluster)}")
+    answer = {
+        "done": not recovery.left,
+        "text": "; ".join(lines),
+        "directory": str(directory),
+        "set_aside": str(recovery.aside) if recovery.aside else None,
+        "still_trust_old": list(recovery.left),
+    }
+    result(lines, answer, options.output)
 
 
 def _open(options: Options) -> Cluster:
