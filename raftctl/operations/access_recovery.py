@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -45,6 +46,8 @@ from raftctl.waiting import Deadline
 
 TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new files, or to start mysqld
 _SETTLE_SECONDS: Final = 20.0  # a failover may just be under way
+_START_SECONDS: Final = 10.0  # a host that returns may just be starting
+_PAUSE_SECONDS: Final = 3.0  # a host may ban who fails to log in too often
 
 
 class AccessRecovery:
@@ -61,6 +64,10 @@ class AccessRecovery:
         self._found = survey(cluster, {})
         self._settled: dict[str, Secrets] = {}  # the only passwords that these hosts accept
         mark = recovery.load(self._directory, self._found.cluster_id, self._found.issuers)
+        starting = Deadline(min(timeout, _START_SECONDS))
+        while mark and mark.is_waiting and self._found.absent.keys() & set(mark.left) and not starting.has_passed:
+            time.sleep(_PAUSE_SECONDS)
+            self._found = survey(cluster, {})
         names = list(cluster.members())
         if mark and mark.is_waiting and not any(self._is_behind(name) for name in mark.left if name in names):
             mark = None  # those hosts were removed or repaired, so this is a new loss

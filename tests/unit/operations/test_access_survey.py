@@ -35,7 +35,8 @@ OLD, NEW = create_authority("orders", now=NOW - dt.timedelta(days=1)), create_au
 @pytest.fixture
 def cluster(tmp_path: Path) -> ClusterInventory:
     hosts = "".join(
-        f"    {name}: {{ansible_host: 127.0.0.{n}, ansible_connection: local, raftctl_dir: {tmp_path / name}}}\n"
+        f"    {name}: {{ansible_host: 127.0.0.{n}, ansible_connection: local, raftctl_dir: {tmp_path / name},"
+ f" raftctl_mysql_socket: /nowhere/{name}.sock, raftctl_mysql_service: {name}.service}}\n"
         for n, name in enumerate(HOSTS, start=1)
     )
     (tmp_path / "inventory.yaml").write_text("orders:\n  vars: {raftctl: {}}\n  hosts:\n" + hosts)
@@ -49,6 +50,7 @@ def goes_on(answers: dict[str, MemberFacts], without: str, *, may_switch: bool =
 
 @pytest.mark.parametrize("answers", [healthy(), healthy_group(), healthy_group(primaries=HOSTS)])
 def test_one_of_three_may_be_cut_off_but_the_primary_hands_over_first(answers: dict[str, MemberFacts]) -> None:
+    answers = {name: replace(one, connected=HOSTS) for name, one in answers.items()}
     assert all(goes_on(answers, name) for name in HOSTS)
     assert not goes_on(answers, "db1", may_switch=False)
 
@@ -56,7 +58,7 @@ def test_one_of_three_may_be_cut_off_but_the_primary_hands_over_first(answers: d
 @pytest.mark.parametrize(
     ("answers", "without"),
     [
-        (healthy(leader="db1"), "db1"),
+        ({name: replace(one, connected=HOSTS) for name, one in healthy(leader="db1").items()}, "db1"),
         (with_state(healthy(), required_acks=2), "db1"),
         (with_state(healthy(), required_acks=2), "db3"),
         (with_state(healthy(), source_acks=2), "db3"),
