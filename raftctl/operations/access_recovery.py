@@ -215,7 +215,7 @@ class AccessRecovery:
             if not self.left and not self._found.absent:
                 seconds = min(self._timeout, _SETTLE_SECONDS)
                 formation.wait_until_healthy(api, members, timeout=seconds, progress=self._progress)
-        recovery.save(self._directory, self.began, self.left, is_waiting=True)
+        recovery.save(self._directory, self.began, self.left, is_waiting=self.left.keys() <= self._found.absent.keys())
 
     def _settle(self, one: Reached, api: ApiClient, *, is_idle: bool) -> Iterator[Step]:
         """Leave this mysqld with the directory's passwords alone, and end old logins. A failure only shows in `left`.

@@ -26,7 +26,7 @@ from raftctl.bootstrap.existing_cluster import current_state
 from raftctl.client.api import ApiClient
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
-from raftctl.client.waiting import wait_until_used
+from raftctl.client.waiting import wait_for_member, wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER, replication_user
 from raftctl.cluster.observation import ReceiverState
@@ -38,16 +38,18 @@ from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, missing_accounts, remote_users
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
+from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, LockWaitTimeout, ReadOnly
+from raftctl.planner.explanation import is_applying
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import fingerprint
 from raftctl.status.model import IssueCode
-from raftctl.waiting import poll, retry
+from raftctl.waiting import Deadline, poll, retry
 
 TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new passwords
 VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
 BUSY_SECONDS: Final = 10.0  # how long another change of accounts may be in the way
 _PAUSE_SECONDS: Final = 0.5
+_APPLY_SECONDS: Final = 2.0
 _TOLERATED: Final = frozenset(
     {
         IssueCode.PAUSED,
@@ -188,10 +190,22 @@ class PasswordRecovery(_PasswordRotation):
         def problem(facts: MemberFacts) -> str:
             return "" if facts.secrets == facts.watchdog_secrets == fingerprint(data) else "it has not read them yet"
 
-        patiently(partial(self._add, host, new, new))
-        reach(host).write_file(HostLayout(host.directory).secrets, data, mode=0o600)
+        def once_applied(change: Callable[[], None]) -> None:
+            """An account change gives way to an applier with a backlog, and each attempt holds that applier up."""
+            deadline = Deadline(self._timeout)
+
+            def attempt() -> None:
+                wait_for_member(api, host.member, timeout=deadline.left, problem=_backlog)
+                change()
+
+            retry(attempt, (ReadOnly, LockWaitTimeout, ConnectionLost), timeout=self._timeout, every=_APPLY_SECONDS)
+
+        if not _can_log_in(host, new):
+            once_applied(partial(self._add, host, new, new))
+        if self._in_use[host.name] != new:
+            reach(host).write_file(HostLayout(host.directory).secrets, data, mode=0o600)
         wait_until_used(api, host.member, "passwords", timeout=self._timeout, problem=problem)
-        patiently(partial(self._drop, host, new))
+        once_applied(partial(self._drop, host, new))
 
     def _add(self, host: InventoryHost, old: Secrets, new: Secrets) -> None:
         if _can_log_in(host, new):
@@ -219,6 +233,12 @@ class PasswordRecovery(_PasswordRotation):
 
     def _wait_until_healthy(self, tolerated: Collection[tuple[IssueCode, str | None]]) -> None:
         """That the host replicates is enough: no other problem may keep stolen passwords valid."""
+
+
+def _backlog(facts: MemberFacts) -> str:
+    seen = facts.report.observation
+    is_behind = seen and (seen.apply_lag_seconds or 0.0) > seen.by_hand.delay_seconds + _APPLY_SECONDS
+    return "it applies a backlog" if is_behind and is_applying(facts.report) else ""
 
 
 def uses_old_secrets(facts: MemberFacts, wanted: str) -> str:

@@ -16,7 +16,6 @@ from typing import Final
 import msgspec
 
 from raftctl.bootstrap.credentials import cluster_ca, files
-from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError, RaftctlError
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
@@ -26,7 +25,7 @@ _OWN: Final = (FILE, "ca.*", "ca-next.*", "client.*", "secrets.json", files.NEXT
 
 
 class Mark(msgspec.Struct, frozen=True):
-    """`left`: the hosts that may still accept the old directory. `is_waiting`: the last run did all that it could."""
+    """`left`: the hosts that may still accept the old directory. `is_waiting`: the last run reached none of them."""
 
     began: str
     left: tuple[str, ...]
@@ -69,8 +68,6 @@ def set_aside(directory: Path, now: dt.datetime) -> Path:
         aside = Path(tempfile.mkdtemp(prefix=f"{directory.name}.old-{now:%Y%m%d-%H%M%S}-", dir=directory.parent))
         for path in old_files(directory):
             shutil.move(path, aside)
-        for changed in (aside, directory.parent):
-            sync_directory(changed)
     except OSError as error:
         raise HostError(f"cannot set the files of {directory} aside", causes=[error.strerror or error]) from None
     return aside

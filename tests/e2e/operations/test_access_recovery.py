@@ -33,7 +33,7 @@ from tests.support.program import run_program
 from tests.support.programs.haproxy import start_haproxy
 from tests.support.stage import WAIT_SECONDS, Stage, connect_soon, reopened
 
-pytestmark = pytest.mark.mysql
+pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
 
 HOSTS = ("db1", "db2", "db3")
 USERS = remote_users(dict.fromkeys(HOSTS, ""))
@@ -56,6 +56,7 @@ def lose(stage: Stage, place: Path) -> Path:
 def recover(inventory: Path, *flags: str) -> dict[str, Any]:
     done = run_program("-i", str(inventory), *RECOVER, "-o", "json", *flags, timeout=300)
     assert done.returncode == 0, done.stderr
+    print(done.stderr, done.stdout)  # pytest shows it if the test fails
     return json.loads(done.stdout)
 
 

@@ -36,7 +36,7 @@ OLD, NEW = create_authority("orders", now=NOW - dt.timedelta(days=1)), create_au
 def cluster(tmp_path: Path) -> ClusterInventory:
     hosts = "".join(
         f"    {name}: {{ansible_host: 127.0.0.{n}, ansible_connection: local, raftctl_dir: {tmp_path / name},"
- f" raftctl_mysql_socket: /nowhere/{name}.sock, raftctl_mysql_service: {name}.service}}\n"
+        f" raftctl_mysql_socket: /nowhere/{name}.sock, raftctl_mysql_service: {name}.service}}\n"
         for n, name in enumerate(HOSTS, start=1)
     )
     (tmp_path / "inventory.yaml").write_text("orders:\n  vars: {raftctl: {}}\n  hosts:\n" + hosts)
