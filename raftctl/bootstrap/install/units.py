@@ -2,6 +2,9 @@
 
 The controller runs as root, with few capabilities and read-only system directories. It needs root to read and write
 mysqld's files, and to kill mysqld. A kill through polkit, D-Bus or sudo could fail on an unhealthy host.
+
+No unit has a setting such as CPUWeight: systemd would turn that cgroup controller on for all services of the host.
+On RHEL 8, they could then no longer get real-time scheduling.
 https://www.freedesktop.org/software/systemd/man/latest/systemd.exec.html"""
 
 from __future__ import annotations
@@ -38,13 +41,6 @@ SystemCallArchitectures=native
 SystemCallFilter=@system-service
 SystemCallErrorNumber=EPERM
 UMask=0077
-"""
-
-
-# Nice applies to the processes within a control group, CPUWeight between control groups.
-_PRIORITY: Final = f"""\
-Nice={NICE}
-CPUWeight=1000
 """
 
 
@@ -129,7 +125,7 @@ TimeoutStartSec=60s
 TimeoutStopSec=15s
 KillMode=mixed
 # elections must not wait for other processes; if memory runs out, the kernel kills other processes first
-{_PRIORITY}\
+Nice={NICE}
 OOMScoreAdjust=-900
 # the kernel may kill the process that sends notifications: the controller goes on
 OOMPolicy=continue
@@ -152,7 +148,7 @@ ExecStart={program} controller watchdog --config {_argument(layout.config)}
 Restart=always
 RestartSec=200ms
 TimeoutStopSec=5s
-{_PRIORITY}\
+Nice={NICE}
 OOMScoreAdjust=-950
 # it locks itself in memory, because fencing must not wait for a disk
 LimitMEMLOCK=infinity

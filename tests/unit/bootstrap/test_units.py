@@ -12,6 +12,7 @@ from raftctl.bootstrap.checks.service import ServiceFacts, check_apparmor, check
 from raftctl.bootstrap.install import units
 from raftctl.bootstrap.install.units import Needs
 from raftctl.errors import HostError
+from raftctl.hosts import hook_launcher, job_launcher
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.layout import HostLayout
 
@@ -19,6 +20,15 @@ LAYOUT = HostLayout("/var/lib/raftctl")
 HOST = parse_inventory(b"orders: {vars: {raftctl: {}}, hosts: {db1: {ansible_host: 192.0.2.1}}}").cluster().host("db1")
 PASS, WARN, FAIL = Severity.PASS, Severity.WARN, Severity.FAIL
 PORTS = "mysqld_port_t    tcp    1186, 3306, 63132-63164\nmysqlmanagerd_port_t    tcp    2273\n"
+# Each is in doc/TRANSIENT-SETTINGS.md of RHEL 8's systemd 239, and not among its "Resource Control Settings".
+HARMLESS_ON_RHEL_8 = """
+After CapabilityBoundingSet ConditionPathExists DefaultDependencies Description Environment ExecStart ExecStartPre
+ExecStop GuessMainPID KillMode LimitMEMLOCK LimitNOFILE LockPersonality Nice NoNewPrivileges NotifyAccess OOMScoreAdjust
+PrivateDevices PrivateTmp ProtectControlGroups ProtectHome ProtectKernelModules ProtectKernelTunables ProtectSystem
+ReadOnlyPaths ReadWritePaths Restart RestartPreventExitStatus RestartSec RestrictAddressFamilies RestrictNamespaces
+RestrictRealtime RestrictSUIDSGID StartLimitIntervalSec SystemCallArchitectures SystemCallErrorNumber SystemCallFilter
+TimeoutStartSec TimeoutStopSec Type UMask User WantedBy Wants WatchdogSec
+"""
 
 
 @pytest.mark.parametrize(
@@ -40,6 +50,17 @@ def test_only_what_is_needed_is_opened(unit, path: str, opened: set[str]) -> Non
     assert {"PrivateTmp=yes", "ProtectHome=yes", "ProtectSystem=full"} <= usual
     lines = set(unit(LAYOUT, "raftctl", Needs(reads=(path,), writes=(path,))).splitlines())
     assert {line for line in lines - usual if not line.startswith("ReadOnlyPaths=")} == opened
+
+
+def test_rhel_8_knows_each_setting_and_none_affects_other_services() -> None:
+    def others(*texts: str) -> set[str]:
+        return set(re.findall(r"(?m)^(\w+)=", "\n".join(texts))) - set(HARMLESS_ON_RHEL_8.split())
+
+    needs = Needs(writes=("/usr/local/mysql/data",))
+    files = (units.controller_unit, units.watchdog_unit, units.mysqld_drop_in)
+    # In a file, systemd 239 skips this one with a warning, and behaves as it asks. systemd-run would fail.
+    assert others(*(text(LAYOUT, "raftctl", needs) for text in files)) == {"OOMPolicy"}
+    assert others(*hook_launcher._UNIT_PROPERTIES, *job_launcher._PROPERTIES) == set()
 
 
 def test_mysqlds_paths_cannot_add_a_setting() -> None:
