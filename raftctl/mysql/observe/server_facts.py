@@ -26,7 +26,10 @@ from raftctl.mysql.replication.replica import replica_status
 from raftctl.mysql.server_config import METADATA_LOCKS
 
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
-_INSTALLED_ACCOUNTS = frozenset({"root", "mysql.sys", "mysql.session", "mysql.infoschema", "debian-sys-maint"})
+_INSTALLED_ACCOUNTS = frozenset({"root", "debian-sys-maint"})
+# A server's internal accounts are local, and named after its maker: mysql.session, percona.telemetry.
+_ACCOUNTS = """SELECT user AS user FROM mysql.user
+WHERE NOT (host = 'localhost' AND (user LIKE 'mysql.%' OR user LIKE 'percona.%'))"""
 REPLICATION_FILTERS = frozenset(
     f"replicate_{kind}"
     for kind in ("do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table", "rewrite_db")
@@ -333,7 +336,7 @@ def _is_unused(conn: Connection) -> bool:
 
     A new server can have GTIDs: MySQL 9.7 starts with gtid_mode ON, and a package's script creates an account."""
     schemas = column(conn, "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA")
-    users = column(conn, "SELECT user AS user FROM mysql.user")
+    users = column(conn, _ACCOUNTS)
     return schemas <= _SYSTEM_SCHEMAS and {user for user in users if not is_own(user)} <= _INSTALLED_ACCOUNTS
 
 

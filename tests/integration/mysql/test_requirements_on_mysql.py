@@ -83,6 +83,24 @@ def outside() -> Iterator[str]:
         yield directory
 
 
+@pytest.mark.parametrize(
+    ("account", "is_unused"),
+    [
+        ("'percona.telemetry'@localhost", True),
+        ("'mysql.future'@localhost", True),
+        ("'percona.backup'@'192.0.2.1'", False),
+        ("percona@localhost", False),
+        ("'jane.doe'@localhost", False),
+    ],
+)
+def test_only_internal_accounts_leave_a_server_unused(plain: RunningMySQL, account: str, is_unused: bool) -> None:
+    run(plain, "SET sql_log_bin = 0", f"CREATE USER {account} ACCOUNT LOCK")
+    try:
+        assert facts_of(plain).unused is is_unused
+    finally:
+        run(plain, "SET sql_log_bin = 0", f"DROP USER {account}")
+
+
 def test_every_variable_that_a_row_reads_exists(plain: RunningMySQL) -> None:
     read: set[str] = set()
 
