@@ -14,6 +14,7 @@ import signal
 import ssl
 import sys
 import threading
+import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
@@ -21,7 +22,9 @@ from typing import Any, Final
 DEADLINE_SECONDS: Final = 30
 NOT_UNDERSTOOD: Final = "Apprise does not understand this URL"
 _TYPES: Final = {"critical": "failure", "warning": "warning", "info": "info", "resolved": "success"}
+_BOTS: Final = ("https://oapi.dingtalk.com/robot/", "https://qyapi.weixin.qq.com/cgi-bin/webhook/")  # DingTalk, WeCom
 _CAUSES: Final = {
+    r"errcode=(-?[0-9]{1,9})\b": "the receiver refused the message with errcode {}",
     r"error=([1-5][0-9][0-9])\b": "the receiver answered with HTTP status {}",
     r"Connection refused": "connection refused",
     r"timed out|Timeout": "no answer in time",
@@ -67,6 +70,7 @@ def main() -> None:
         os.environ.setdefault("REQUESTS_CA_BUNDLE", authorities)
     import apprise
 
+    _correct_bot_requests()
     # With these values, Apprise sends in the caller's thread. In its own small pool, slow receivers would block others.
     asset = apprise.AppriseAsset(app_id="raftctl", app_desc="raftctl", async_mode=False, service_timeout=0)
     asset.image_url_mask = asset.image_url_logo = ""  # no receiver shall fetch pictures from elsewhere
@@ -93,6 +97,25 @@ def _send(sender: Any, letter: dict[str, Any]) -> bool:
         sender[0].payload_extras.update(id=letter["id"], events=letter["events"])
     kind = _TYPES[letter["severity"]]
     return bool(sender.notify(title=letter["title"], body=letter["body"], notify_type=kind, body_format="text"))
+
+
+def _correct_bot_requests() -> None:
+    """Apprise encodes DingTalk's signature twice. It also misses that these bots refuse with HTTP status 200."""
+    import requests
+
+    post = requests.post
+
+    def corrected(url: str, *arguments: Any, **options: Any) -> Any:
+        if not url.startswith(_BOTS):
+            return post(url, *arguments, **options)
+        if "sign" in (query := options.get("params") or {}):
+            query["sign"] = urllib.parse.unquote(query["sign"])  # leaves plain Base64 as it is
+        answer = post(url, *arguments, **options)
+        if refusal := re.search(r'"errcode"\s*:\s*"?(-?[1-9][0-9]*)', answer.text):
+            raise requests.RequestException(f"errcode={refusal[1]}")
+        return answer
+
+    requests.post = corrected
 
 
 def _give_way() -> None:

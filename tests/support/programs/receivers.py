@@ -1,4 +1,4 @@
-"""A webhook and a mail server on loopback, which keep what they get."""
+"""A webhook, a mail server and a stand-in for chat services on loopback, which keep what they get."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 import email
 import email.policy
+import functools
 import json
 import threading
 import time
@@ -63,6 +64,37 @@ def a_webhook(tls=None):
             server.shutdown()
 
 
+@contextlib.contextmanager
+def a_proxy(tls_for, answer):
+    """Yield the URL of an HTTPS proxy that forwards nothing. `answer(url, body)` gives the text of each reply."""
+
+    class Service(BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+            reply = answer(f"https://{self.headers['Host']}{self.path}", body).encode()
+            self.send_response(200)
+            self.send_header("Content-Length", str(len(reply)))
+            self.end_headers()
+            self.wfile.write(reply)
+
+        def do_CONNECT(self):
+            self.send_response(200)
+            self.end_headers()
+            with tls_for(self.path.partition(":")[0]).wrap_socket(self.request, server_side=True) as tunnel:
+                Service(tunnel, self.client_address, self.server)
+
+        def log_message(self, *_):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Service) as server:
+        server.socket.listen(32)
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
 @dataclasses.dataclass
 class MailSink:
     url: str = ""
@@ -79,9 +111,10 @@ class MailSink:
 
 
 @contextlib.contextmanager
-def a_mail_sink():
+def a_mail_sink(**options):
     sink, loop = MailSink(), asyncio.new_event_loop()
-    server = loop.run_until_complete(loop.create_server(lambda: SMTP(sink, hostname="sink", loop=loop), "127.0.0.1", 0))
+    session = functools.partial(SMTP, sink, hostname="sink", loop=loop, **options)
+    server = loop.run_until_complete(loop.create_server(session, "127.0.0.1", 0))
     port = server.sockets[0].getsockname()[1]
     sink.url = f"mailto://127.0.0.1:{port}?from=raftctl@example.com&to=dba@example.com&+X-Token={TOKEN}"
     thread = threading.Thread(target=loop.run_forever, daemon=True)
