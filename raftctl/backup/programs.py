@@ -9,6 +9,7 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any, Final
@@ -119,7 +120,10 @@ class Child:
 
 def in_memory(content: bytes = b"") -> IO[bytes]:
     """Return a file for a program's short input or output. Unlike a pipe, it never blocks."""
-    file = os.fdopen(os.memfd_create("raftctl"), "w+b")
+    if hasattr(os, "memfd_create"):
+        file = os.fdopen(os.memfd_create("raftctl"), "w+b")
+    else:  # this Python was built for a glibc before 2.27
+        file = tempfile.TemporaryFile(dir="/dev/shm")  # noqa: SIM115 (the caller closes it)
     os.pwrite(file.fileno(), content, 0)
     return file
 
