@@ -19,6 +19,7 @@
     # Each HAProxy sends one request per interval to each controller. All together, they may send 50 per second.
     haproxy_interval: "{{ [500, 20 * (query('inventory_hostnames', haproxy_hosts | default('haproxy')) | length)] | max }}ms"
     haproxy_authority: "{{ generated.authority.source }}"
+    runs_script: "{{ about.stdout | default('') is search('(?s)^HAProxy version (2[.][6-9]|[3-9]).*[+]LUA') }}"
   tasks:
     - name: Install the package
       ansible.builtin.package:
@@ -39,8 +40,7 @@
       ansible.builtin.command:
         argv: "{{ raftctl_command + raftctl_cluster + ['-i', item, 'generate', 'haproxy', '-o', 'json'] + flags + fallback }}"
       vars:
-        is_recent: "{{ about.stdout | default('') is search('(?s)^HAProxy version (2[.][6-9]|[3-9]).*[+]LUA') }}"
-        fallback: "{{ [] if is_recent | bool else ['--health-checks'] }}"
+        fallback: "{{ [] if runs_script | bool else ['--health-checks'] }}"
         flags:
           - "--bind={{ haproxy_bind }}"
           - "--primary-port={{ haproxy_primary_port }}"
@@ -135,6 +135,11 @@
               user haproxy
               group haproxy
           {% endif %}
+
+          {% endif %}
+          {% if not runs_script | bool %}
+          global
+              hard-stop-after 10m
 
           {% endif %}
           {{ generated.configuration }}

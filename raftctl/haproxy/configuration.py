@@ -61,6 +61,11 @@ def configuration(cluster: ClusterInventory, proxy: Proxy) -> str:
 global
     # The script must not be interrupted while it changes the servers.
     tune.lua.forced-yield 10000
+    # HAProxy warns unless this is set once, before the first script. The value is its default; the script needs none.
+    presetenv RAFTCTL_LUA_TUNED_BY raftctl-{name}
+    .if version_atleast(3.1.8) && streq("$RAFTCTL_LUA_TUNED_BY",raftctl-{name})
+    tune.lua.bool-sample-conversion pre-3.1-bug
+    .endif
     lua-load {_quoted(proxy.script)}
 
 defaults raftctl-{name}
@@ -107,7 +112,7 @@ listen {name}-controllers
 
 
 def with_health_checks(cluster: ClusterInventory, proxy: Proxy) -> str:
-    """Return a configuration that needs no script, for HAProxy 2.2 and newer. Raises UsageError."""
+    """Return a configuration that needs no script, for HAProxy 1.8 and newer. Raises UsageError."""
     name, (primary, replicas) = cluster.name, _binds(proxy)
     lines = {
         host.name: f"    server {host.name} {join_address(host.address, host.mysql_port)} check port {host.api_port}"
@@ -115,14 +120,16 @@ def with_health_checks(cluster: ClusterInventory, proxy: Proxy) -> str:
         if host.has_mysql
     }
     servers = "\n".join(lines.values())
-    checks = f"inter {_milliseconds(proxy.interval_seconds)} fall 2 rise 1 on-marked-down shutdown-sessions"
+    timing = f"inter {_milliseconds(proxy.interval_seconds)} fall 2 rise 1 on-marked-down shutdown-sessions"
+    checks = f"""\
+    http-check expect status 200
+    default-server check-ssl verify required ca-file {_quoted(proxy.authority)} {timing}"""
     return f"""\
 # HAProxy for the MySQL cluster {name}, written by `raftctl generate haproxy --health-checks`.
 # Write it again when members are added or removed.
-
-global
-    # After a reload, the old process keeps its connections, but no longer notices that a server is down.
-    hard-stop-after 10m
+#
+# After a reload, the old process keeps its connections, but no longer notices that a server is down.
+# `hard-stop-after 10m` in a section `global` ends them, and those of all other services of this HAProxy.
 
 defaults raftctl-{name}
     mode tcp
@@ -132,20 +139,19 @@ defaults raftctl-{name}
     timeout client 8h
     timeout server 8h
     timeout check 2s
-    option httpchk
-    http-check expect status 200
-    default-server check-ssl verify required ca-file {_quoted(proxy.authority)} {checks}
 
 listen {name}-primary
     bind {primary}
-    http-check send meth GET uri /primary
+    option httpchk GET /primary
+{checks}
 {servers}
 
 listen {name}-replicas
     bind {replicas}
     balance leastconn
     use_backend {name}-primary if {{ nbsrv({name}-replicas) eq 0 }}
-    http-check send meth GET uri /replica?lag={_milliseconds(proxy.lag_seconds_max)}
+    option httpchk GET /replica?lag={_milliseconds(proxy.lag_seconds_max)}
+{checks}
 {_readers(cluster, proxy, lines)}
 """
 

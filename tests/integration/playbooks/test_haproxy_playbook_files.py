@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
 
+from tests.integration.playbooks.test_shared_tasks import script
 from tests.support.builders.api_server import AUTHORITY
 from tests.support.programs.haproxy import haproxy_command, missing
 
@@ -18,6 +21,7 @@ def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path:
     if len(haproxy_command()) > 1:
         missing("haproxy is not installed")
     hosts = {f"db{number}": {"ansible_host": f"192.0.2.{number}"} for number in (1, 2, 3)}
+    hosts["db1"]["raftctl_zone"] = "a 1"
     (tmp_path / "proxies.json").write_text(json.dumps({"haproxy": {"hosts": {"lb": {"ansible_connection": "local"}}}}))
     (tmp_path / "clusters.json").write_text(json.dumps({"orders": {"hosts": hosts, "vars": {"raftctl": {}}}}))
     (tmp_path / "ca.crt").write_bytes(AUTHORITY.certificate)
@@ -25,6 +29,7 @@ def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path:
     (tmp_path / "haproxy.cfg").write_text(own)
     values = {"package": "", "service": "", "become": False, "directory": str(tmp_path), "bind": "::1", "interval": 700}
     values |= {"primary_port": 7000, "replica_lag_max": "1m", "authority": str(tmp_path / "ca.crt")}
+    values |= {"zone": "a 1"}
     variables = {f"haproxy_{name}": value for name, value in values.items()}
     variables |= {"cluster": "orders", "ansible_python_interpreter": sys.executable}
     command = [
@@ -52,3 +57,13 @@ def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path:
     assert (tmp_path / "haproxy.cfg").read_text() == own
     added = (tmp_path / "raftctl.d" / "zz-raftctl-orders.cfg").read_text()
     assert all(part in added for part in ("bind [::1]:7000\n", "bind [::1]:6447\n", "&wait=700ms&lag=60000ms\n"))
+    assert re.findall(r"server (\S+) .* backup", added) == ["db2", "db3"]
+
+    # An old HAProxy gets health checks. Only where it serves nothing else may a reload end old connections.
+    script(tmp_path / "haproxy", f'exec {shlex.join(haproxy_command("2.2"))} "$@"')
+    environment["PATH"] = f"{tmp_path}:{environment['PATH']}"
+    (tmp_path / "haproxy.cfg").unlink()
+    done = play()
+    assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
+    found = re.findall(r"(?m)^ +(hard-stop-after|lua-load|option httpchk)", (tmp_path / "haproxy.cfg").read_text())
+    assert found == ["hard-stop-after", "option httpchk", "option httpchk"]

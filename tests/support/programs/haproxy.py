@@ -24,8 +24,8 @@ from raftctl.sandbox.network import free_ports
 from tests.support.program import run_program
 from tests.support.waiting import wait_until
 
-SUITES = {"2.6": "bookworm", "3.0": "trixie"}  # the releases of Debian that have these versions
-VERSIONS = tuple(SUITES)
+SUITES = {"2.2": "bullseye", "2.6": "bookworm", "3.0": "trixie", "newest": "unstable"}  # where Debian has each version
+VERSIONS = ("2.6", "3.0")  # every test of the script runs on these
 
 
 def haproxy_command(version: str = "") -> tuple[str, ...]:

@@ -40,6 +40,24 @@ def test_servers_and_files(inventory: Path) -> None:
     assert all(generated[file]["path"] in generated["configuration"] for file in ("authority", "script"))
 
 
+def test_health_checks_suit_haproxy_1_8_and_leave_other_services_alone(inventory: Path) -> None:
+    """These are in the keyword matrix of 1.8's manual. `http-check send` is not, nor `expect` for `defaults`."""
+    anywhere = ("mode", "log", "retries", "timeout", "balance", "default-server", "option httpchk")
+    allowed = {"defaults": anywhere, "listen": (*anywhere, "bind", "server", "use_backend", "http-check expect")}
+    text = generate(inventory, "--directory", "/etc/haproxy", "--health-checks")
+    sections = re.findall(r"(?m)^(\w+).*\n((?: .*\n)*)", text)
+    assert [kind for kind, _ in sections] == ["defaults", "listen", "listen"]
+    for kind, body in sections:
+        assert [line for line in body.splitlines() if not line.strip().startswith(allowed[kind])] == []
+
+
+def test_the_manual_gives_connector_j_only_the_address_of_the_primary(inventory: Path) -> None:
+    """Of several hosts, it would take the first that answers."""
+    page = (Path(__file__).resolve().parents[3] / "docs/operate/applications.md").read_text()
+    primary = re.findall(r"-primary\n +bind (\S+)", generate(inventory, "--directory", "/etc/haproxy"))
+    assert re.findall(r"jdbc:\S*?//([^/]+)", page) == primary
+
+
 @pytest.mark.parametrize(
     ("given", "written"), [("*", "*"), ("::1", "[::1]"), ("[::]", "[::]"), ("ipv6@::", "ipv6@[::]"), ("lb1", "lb1")]
 )

@@ -1,0 +1,38 @@
+"""Each HAProxy that Debian has takes the generated configurations without a warning, and follows a switchover."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.integration.haproxy.test_following import heard, started
+from tests.support.builders.scripted_members import scripted_cluster
+from tests.support.programs.haproxy import SUITES, VERSIONS
+
+pytestmark = pytest.mark.timeout(600)
+
+OWN = "global\n    log stderr local0 err\n    maxconn 100\n"
+
+
+@pytest.mark.parametrize(
+    ("version", "polls"), [*((one, True) for one in SUITES), *((one, False) for one in (*VERSIONS, "newest"))]
+)
+def test_two_clusters_load_without_a_warning_and_clients_follow(tmp_path: Path, version: str, polls: bool) -> None:
+    (directory := tmp_path / "cluster").mkdir()
+    with scripted_cluster(directory, dict.fromkeys(("db1", "db2"), "127.0.0.1")) as members:
+        old, new = members
+        old.is_old = new.is_old = polls  # then they answer health checks
+        with started(tmp_path, members, version, *(["--health-checks"] if polls else [])) as scene:
+            text, both = scene.proxy.configuration.read_text(), tmp_path / "both.cfg"
+            both.write_text(OWN + text + text.replace("orders-", "billing-").replace("-orders", "-billing"))
+            subprocess.run([*scene.proxy.command, "-c", "-dW", "-f", both], check=True, timeout=60)
+
+            scene.let_ask(new, 6)
+            client = scene.client_of(old)
+            old.say(primary="no", replica="yes")
+            scene.promote(new, 2)
+            assert heard(client) == ""
+            scene.client_of(new)
+            scene.client_of(old, reads=True)
