@@ -55,6 +55,8 @@ def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
     tidy(site)
     aside.create()
     try:
+        with site.connect() as conn:
+            encrypts_logs = copies.encrypts_logs(conn)
         options = _copy(site, link, aside, progress)
         keep_list(site, aside)
         progress("starting a server on the copy", None)
@@ -74,7 +76,7 @@ def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
                 mysql=variables.read(conn, "version"),
                 options=options,
                 emptied=tuple(map(str, aside.check_tables(conn, progress)[:_NAMED_TABLES])),
-                needs_keys=copies.needs_keys(conn),
+                needs_keys=encrypts_logs or copies.needs_keys(conn),
             )
         size = aside.size()
         progress("storing the copy", 0.0)

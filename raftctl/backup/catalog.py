@@ -78,6 +78,11 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     emptied: tuple[str, ...] = ()
     needs_keys: bool = False
 
+    @property
+    def key_holder(self) -> str:
+        """The member whose keyring opens it, "" if it needs none. Each member has master keys of its own."""
+        return self.member if self.needs_keys else ""
+
 
 class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     """The transactions `gtids` in the order of their commits. They follow `before`, and those of the history's start.

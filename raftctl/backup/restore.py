@@ -151,7 +151,7 @@ def require_fit(route: Route, mysqld: Mysqld, directory: Path, options: Sequence
         text = f"MySQL {mysqld.version} cannot open a backup of MySQL {made_by}"
         raise RefusedError(text, reason="mysql-version", hint=f"restore on a host that has MySQL {made_by}")
     if base.needs_keys and mysqld.keyring is None and not options:
-        text = f"the backup has encrypted tables, whose keys are in the keyring of {base.member}"
+        text = f"the backup has encrypted tables or logs, whose keys are in the keyring of {base.member}"
         raise RefusedError(text, reason="no-keyring", hint="restore on a member that has that keyring")
     logs = [piece.segment.bytes for piece in route.pieces]  # an estimate: how much the data grow is unknown
     require_room(directory, base.bytes + max(logs, default=0) + min(sum(logs), 1 << 30), hint="choose a larger disk")

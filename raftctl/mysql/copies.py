@@ -91,6 +91,11 @@ def read_setup(conn: Connection) -> Setup:
     return Setup(tuple(data), tuple(host), keyring)
 
 
+def encrypts_logs(conn: Connection) -> bool:
+    """Ask the member: a copy needs the keys of its redo and undo logs, but does not show that."""
+    return bool(conn.scalar("SELECT @@innodb_redo_log_encrypt OR @@innodb_undo_log_encrypt"))
+
+
 def clone_into(conn: Connection, directory: Path) -> None:
     conn.execute("CLONE LOCAL DATA DIRECTORY = %s", (str(directory),), timeout=LONG_SECONDS)
 

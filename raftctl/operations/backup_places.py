@@ -89,11 +89,19 @@ class Places:
             return job.run(site, progress)
 
     def first(
-        self, job: Job[R], progress: Progress, *, replicas_first: bool = False, unless: tuple[str, ...] = ()
+        self,
+        job: Job[R],
+        progress: Progress,
+        *,
+        replicas_first: bool = False,
+        unless: tuple[str, ...] = (),
+        prefer: str = "",
     ) -> tuple[Place, R]:
-        """Run a job that changes nothing on the first machine that can. `unless`: further reasons to try the next."""
+        """Run a job that changes nothing on the first machine that can. `unless`: further reasons to try the next.
+
+        `prefer`: a member to try before the other members."""
         failed = []
-        for place in self._in_order(replicas_first):
+        for place in self._in_order(replicas_first, prefer):
             if (name := name_of(place)) in self._unfit:
                 continue
             try:
@@ -114,7 +122,7 @@ class Places:
         error = self._unfit.get(name_of(None))
         return str(error) if error else ""
 
-    def _in_order(self, replicas_first: bool) -> Iterator[Place]:
+    def _in_order(self, replicas_first: bool, prefer: str) -> Iterator[Place]:
         if self._only:
             yield self._only
             return
@@ -122,6 +130,8 @@ class Places:
             yield None
         seen, hosts = self.look(), {host.name: host for host in self.inventory.hosts if host.has_mysql}
         primary, answering = (seen.state.primary, seen.reports) if seen else ("", {})
+        if prefer in hosts:
+            yield hosts.pop(prefer)
         replicas = [name for name in (base_candidates(*seen) if seen else ()) if name in hosts and name != primary]
         yield from (hosts.pop(name) for name in replicas)
         if replicas_first:

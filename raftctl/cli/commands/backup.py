@@ -193,7 +193,8 @@ def verify(
         place, _ = places.first(Open(), progress, replicas_first=True)
         plan = places.run(place, PlanRestore(target=Target(base=backup or "")), progress)
         job = Verify(route=plan.route, options=tuple(mysqld_options or ()))
-        place, _ = places.first(replace(job, dry_run=True), progress, replicas_first=True, unless=("no-room", "busy"))
+        trial, holder = replace(job, dry_run=True), plan.route.base.key_holder
+        place, _ = places.first(trial, progress, replicas_first=True, unless=("no-room", "busy"), prefer=holder)
     for text in views.what_it_lacks(plan.route.base):
         warn(text)
     if dry_run:

@@ -136,7 +136,7 @@ def _beside(
         is_complete = places.wait_for_archive(target, progress)
         plan = places.run(place, PlanRestore(target=target), progress)
         job = RestoreInto(route=plan.route, directory=directory, options=mysqld_options)
-        place, _ = places.first(replace(job, dry_run=True), progress)
+        place, _ = places.first(replace(job, dry_run=True), progress, prefer=plan.route.base.key_holder)
     views.say_where(places, place)
     if place and place.connection is ConnectionType.SSH and not into.startswith("/"):
         raise UsageError(f"--into {into} would be on {place.name}", hint="give an absolute path of that host")

@@ -72,7 +72,7 @@ def what_it_lacks(base: Base) -> Iterator[str]:
     if base.emptied:
         yield f"the backup has no rows of MyISAM and other tables that do not use InnoDB: {', '.join(base.emptied)}"
     if base.needs_keys:
-        yield f"the backup has encrypted tables, but not their keys: back up the keyring of {base.member} yourself"
+        yield f"the backup has encrypted data, but not their keys: back up the keyring of {base.member} yourself"
 
 
 def show_listing(listing: Listing, options: Options) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import os
 import pwd
@@ -13,6 +14,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftctl.backup.restore import require_fit
+from raftctl.errors import RefusedError
 from raftctl.mysql.accounts import create_admin
 from raftctl.sandbox.mysqld import greets
 from tests.support.backups import BackedUp
@@ -70,7 +73,13 @@ def member(distribution, home):
 
 def test_it_is_restored_without_touching_its_keyring_and_without_roots_rights(member, home):
     with BackedUp(member, home) as one:
-        one.sql("CREATE DATABASE Shop", "CREATE TABLE Shop.Orders (n INT PRIMARY KEY) ENCRYPTION = 'Y'")
+        one.sql("CREATE DATABASE Shop")
+        one.back_up()  # only its logs are encrypted so far
+        with pytest.raises(RefusedError) as refused:
+            require_fit(one.plan().route, dataclasses.replace(one.site.mysqld, keyring=None), home)
+        assert refused.value.reason == "no-keyring"
+
+        one.sql("CREATE TABLE Shop.Orders (n INT PRIMARY KEY) ENCRYPTION = 'Y'")
         one.sql("INSERT INTO Shop.Orders VALUES (1)", "INSTALL COMPONENT 'file://component_validate_password'")
         keys = (home / "keys").read_bytes()
         assert one.back_up().needs_keys

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import pwd
+import re
 import shlex
 import shutil
 import subprocess
@@ -127,4 +128,50 @@ def test_an_unusual_server_is_backed_up_and_restored(distribution: MySQLDistribu
     told = json.loads((home / "restored" / "raftctl-backup.json").read_text())
     assert told["needs_keyring"] is True
     with running([*mysqld, f"--datadir={home}/restored", *told["mysqld_options"]], home, PASSWORD) as conn:
+        assert conn.scalar("SELECT n FROM shop.orders") == 7
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="the archives belong to root")
+def test_the_recipe_of_the_manual_replays_encrypted_binary_logs(distribution: MySQLDistribution, home: Path) -> None:
+    installed = install_with_keyring(distribution, home)
+    mysqld = [installed["mysqld"], "--no-defaults", f"--user={USER}", f"--plugin-dir={home}/plugin"]
+    (var := home / "var").mkdir()
+    mysqld += ["--secure-file-priv=NULL", f"--datadir={var}/mysql"]
+    subprocess.run([*mysqld, "--initialize-insecure"], check=True, timeout=180)
+    mysqld += ["--plugin-load-add=mysql_clone.so", "--gtid-mode=ON", "--enforce-gtid-consistency=ON"]
+    mysqld += ["--binlog-encryption=ON", "--innodb-undo-log-encrypt=ON", "--innodb-redo-log-encrypt=ON"]
+
+    (home / "bin").mkdir()
+    *loader, client = distribution.client_argv
+    for name in ("mysql", "mysqlbinlog"):
+        login = [*loader, str(Path(client).with_name(name)), "--no-defaults", "-uroot", f"--socket={home}/my.sock"]
+        script(home / "bin" / name, f'MYSQL_PWD={PASSWORD} exec {shlex.join(login)} "$@"')
+    script(home / "bin/restorecon", f'test -f "$2/mysql.ibd" && touch {home}/relabelled')
+    page = (PLAYBOOKS.parent / "docs/operate/backups.md").read_text().partition("## Archives of backup.yml")[2]
+    recipe = "".join(re.findall(r"(?s)```\n(.*?)```", page)[:2]).replace("/var/lib", str(var))
+    recipe = re.sub(r"/var/backups/\S+", f"{home}/archives/*", re.sub(r"( -[ogu]) mysql", rf"\1 {USER}", recipe))
+    fetch, unpack, replay = re.split(r"systemctl \w+ mysql", recipe)
+
+    def run(commands: str) -> None:
+        environment = os.environ | {"PATH": f"{home}/bin:{os.environ['PATH']}:/usr/sbin"}
+        subprocess.run(["bash", "-eo", "pipefail", "-c", commands], cwd=var, env=environment, check=True, timeout=180)
+
+    with running(mysqld, home) as conn:
+        conn.execute("SET sql_log_bin = 1, timestamp = UNIX_TIMESTAMP('2030-12-01')")
+        conn.execute("ALTER USER root@localhost IDENTIFIED BY %s", [PASSWORD])
+        conn.execute("CREATE DATABASE shop")
+        conn.execute("CREATE TABLE shop.orders (n INT PRIMARY KEY)")
+        done = back_up(home, installed)
+        assert done.returncode == 0, done.stdout[-4000:] + done.stderr
+        conn.execute("FLUSH BINARY LOGS")
+        conn.execute("INSERT INTO shop.orders VALUES (7)")
+        conn.execute("SET timestamp = UNIX_TIMESTAMP('2031-02-01')")
+        conn.execute("DROP TABLE shop.orders")
+        with pytest.raises(subprocess.CalledProcessError):
+            run("mysqlbinlog mysql/binlog.0*")
+        run(fetch)
+    run(unpack)
+    assert (home / "relabelled").exists()
+    with running(mysqld, home, PASSWORD) as conn:
+        run(replay)
         assert conn.scalar("SELECT n FROM shop.orders") == 7

@@ -68,6 +68,12 @@ def test_the_next_machine_is_tried_if_it_could_do_better(places, reason, replica
     assert (tried, refused.value.reason) == (order, reason)
 
 
+@pytest.mark.parametrize(("holder", "chosen"), [("db2", "db2"), ("db1", "db1"), ("removed", "db3"), ("", "db3")])
+def test_an_encrypted_backup_is_opened_where_its_keys_are(places, holder, chosen):
+    places.run = silent
+    assert places.first(Open(), silent, replicas_first=True, prefer=holder)[0].name == chosen
+
+
 @pytest.mark.parametrize(
     ("target", "looks", "is_reached"),
     [
