@@ -28,6 +28,7 @@ INTERPRETER: Final = f"python/bin/python{VERSION}"
 STDLIB: Final = f"python/lib/python{VERSION}"
 PYTHON_LOCK: Final = ROOT / "packages" / f"python-{MACHINE}.txt"
 WHEEL_LOCK: Final = ROOT / "raftctl/bootstrap/install/libraries.txt"
+_COMPILER: Final = Path(__file__).with_name("bytecode.py")
 
 # The files that a bundle takes from each conda package. A library gets the name by which it is loaded.
 TAKEN: Final = {
@@ -49,7 +50,7 @@ _UNUSED_EXTENSIONS: Final = (
     *("*test", "*xx", "_crypt", "_curses", "_sqlite3", "_tkinter", "_uuid", "*audio", "nis", "readline"),
 )
 _UNUSED_IN_WHEELS: Final = (
-    *("**/*.pyi", "**/*.pyx", "**/*.px[di]", "**/*.[ch]", "**/*.po", "**/_test*.so"),
+    *("**/*.pyi", "**/*.pyx", "**/*.px[di]", "**/*.[ch]", "**/*.po", "**/_test*.so", "*/tests"),
     "frozenlist/*.so",  # it alone needs libstdc++, and has a twin in Python
 )
 # conda's files name the directory in which they were built, below /home. These paths become the host's own. All others
@@ -84,7 +85,7 @@ def cached() -> Path:
             f"no Python is locked for {platform.system()} on {MACHINE}",
             hint="build on Linux with the hosts' kind of processor; for a new kind, run `make lock` there first",
         )
-    key = hashlib.sha256(b"".join(path.read_bytes() for path in (PYTHON_LOCK, WHEEL_LOCK, Path(__file__))))
+    key = hashlib.sha256(b"".join(path.read_bytes() for path in (PYTHON_LOCK, WHEEL_LOCK, _COMPILER, Path(__file__))))
     cache = cache_directory().absolute() / "packages"
     directory = cache / key.hexdigest()[:12]
     cache.mkdir(parents=True, exist_ok=True)
@@ -98,14 +99,8 @@ def cached() -> Path:
 
 
 def precompile(bundle: Path, *parts: str) -> None:
-    """Write .pyc files that stay valid whatever a copy does to the times of the files."""
-    run(
-        *(bundle / INTERPRETER, "-I", "-S", "-B"),
-        *("-X", "no_debug_ranges"),  # saves memory; a traceback still names the line, but marks no columns
-        *("-m", "compileall", "-q", "--invalidation-mode", "unchecked-hash"),
-        *("-x", "/pygments/(lexers|styles)/(?!__init__|_mapping)"),  # raftctl highlights nothing
-        *("-s", bundle, "-p", HOME, *(bundle / part for part in parts)),
-    )
+    """`no_debug_ranges` saves memory. A traceback still shows the line, but marks no columns."""
+    run(bundle / INTERPRETER, "-I", "-S", "-B", "-X", "no_debug_ranges", _COMPILER, bundle, *parts)
 
 
 def _assemble(scratch: Path) -> Path:
@@ -141,7 +136,7 @@ def _add_python(bundle: Path, scratch: Path) -> list[str]:
 def _fetch_python(scratch: Path) -> dict[str, dict[str, Any]]:
     """Return conda's records by name. With an empty cache, micromamba checks the hash of every package."""
     run(
-        *("micromamba", "create", "--yes", "--quiet", "--prefix", scratch / "python", "--file", PYTHON_LOCK),
+        *("micromamba", "create", "--yes", "--prefix", scratch / "python", "--file", PYTHON_LOCK),
         variables={"CONDA_PKGS_DIRS": str(scratch / "conda")},
     )
     records = (json.loads(path.read_text()) for path in scratch.glob("python/conda-meta/*.json"))

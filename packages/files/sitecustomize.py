@@ -3,7 +3,7 @@
 This Python was compiled against the headers of an old kernel, so it lacks the calls for pidfds. Without them, a
 controller would notice a crash of mysqld later. A kernel that lacks them too answers ENOSYS, as to any other Python."""
 
-import _signal
+import _signal  # type: ignore[import-not-found]
 import ctypes  # now, because fencing must not wait for a disk
 import os
 import sys

@@ -112,6 +112,7 @@ def test_a_download_with_another_hash_is_refused(tmp_path: Path, monkeypatch) ->
     (tmp_path / "lock.txt").write_text(f"@EXPLICIT\n{url}{'1' * 64}\n")
     monkeypatch.setattr(third_party, "PYTHON_LOCK", tmp_path / "lock.txt")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    with pytest.raises(HostError, match=r"(?i)sha256"):
+    with pytest.raises(HostError) as refusal:
         third_party.cached()
+    assert "sha256" in str(refusal.value.causes).lower()
     assert [path for path in tmp_path.glob("raftctl/packages/*") if path.is_dir()] == []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import contextlib
 import json
 import os
 import re
@@ -56,12 +57,10 @@ def python(*arguments: str | Path, **variables: str) -> str:
 
 
 @pytest.fixture
-def foreign(tmp_path: Path, monkeypatch) -> dict[str, str]:
-    """Variables and a current directory that would break another Python."""
-    built_bundle()
+def foreign(tmp_path: Path) -> dict[str, str]:
+    """Variables that would break another Python. So would `tmp_path` as its current directory."""
     for name in ("raftctl", "json", "sitecustomize", "usercustomize", "encodings"):
         write(tmp_path / f"{name}.py", "import os; os._exit(9)")
-    monkeypatch.chdir(tmp_path)
     places = dict.fromkeys(("PYTHONPATH", "PYTHONHOME", "PYTHONUSERBASE", "PYTHONPYCACHEPREFIX"), str(tmp_path))
     return places | {"PYTHONOPTIMIZE": "2", "PYTHONMALLOC": "none", "PYTHONEXECUTABLE": f"{tmp_path}/python"}
 
@@ -72,15 +71,16 @@ def test_a_copy_runs_anywhere_and_compiles_nothing(tmp_path: Path, foreign) -> N
     for source in copy.rglob("*.py"):
         source.write_text("this does not compile")
     before = files_in(copy)
-    assert run("./link", "--version", variables=foreign | {"PATH": "/nowhere"}) == f"raftctl {__version__}\n"
+    with contextlib.chdir(tmp_path):
+        assert run("./link", "--version", variables=foreign | {"PATH": "/nowhere"}) == f"raftctl {__version__}\n"
     assert files_in(copy) == before
 
 
 def test_ansible_gets_the_users_variables_and_no_others(tmp_path: Path, foreign) -> None:
     write(tmp_path / "ansible-inventory", "#!/bin/sh\nenv > seen\nexit 1\n", mode=0o755)
-    write(tmp_path / "hosts.ini", "[orders]\ndb1\n")
+    write(tmp_path / "hosts.toml", "[orders.hosts.db1]\n")
     given = foreign | {"PATH": f"{tmp_path}:/usr/bin:/bin", "LC_ALL": "C"}
-    subprocess.run([built_bundle() / "raftctl", "inventory", "-i", "hosts.ini"], env=given, timeout=60)
+    subprocess.run([built_bundle() / "raftctl", "inventory", "-i", "hosts.toml"], cwd=tmp_path, env=given, timeout=60)
     del given["PYTHONEXECUTABLE"]
     seen = dict(line.split("=", 1) for line in (tmp_path / "seen").read_text().splitlines())
     assert {name: value for name, value in seen.items() if not re.match("ANSIBLE_|PWD|SHLVL|_$", name)} == given
@@ -140,7 +140,8 @@ def test_a_sandbox_backs_up_fails_over_notifies_and_runs_a_hook(tmp_path: Path, 
     """Each of these starts `sys.executable`."""
 
     def raftctl(*arguments: str | Path) -> str:
-        return run(built_bundle() / "raftctl", *arguments, variables=foreign | {"RAFTCTL_INVENTORY": inventory})
+        with contextlib.chdir(tmp_path):
+            return run(built_bundle() / "raftctl", *arguments, variables=foreign | {"RAFTCTL_INVENTORY": inventory})
 
     events = tmp_path / "events"
     write(events, "")
