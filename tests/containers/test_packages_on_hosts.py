@@ -130,6 +130,8 @@ def test_replication_is_adopted_the_package_comes_and_goes_and_a_failover_loses_
 
 
 def test_a_new_host_joins_and_later_commands_work(site):
+    operate(site, "bootstrap", "--yes")  # if this test runs alone
+    take_credentials(site)
     stage = site.stage()
     primary = stage.healthy_primary()
     new, other = (name for name in MEMBERS if name != primary)
