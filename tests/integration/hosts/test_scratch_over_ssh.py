@@ -23,7 +23,8 @@ def test_a_broken_connection_leaves_nothing_and_stops_nothing(tmp_path):
         first = stage()
         assert stage() == first
         connections.open[access].transport.close()
-        assert (second := stage()) != first
+        second = stage()
+        assert second != first
         wait_until(lambda: list(opt.iterdir()) == [second.parent], what="the first directory is removed", timeout=60)
         assert (second / "b").read_bytes() == b"c"
         scratch.remove_all()
