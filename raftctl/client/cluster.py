@@ -162,19 +162,21 @@ class Cluster:
         require_administrator(self.inventory)
 
     def require_trust(self, now: ClusterStatus) -> None:
-        """Raise CredentialError if no controller has answered because of the administrator's certificate."""
-        if self._errors and has_inventory(self.inventory) and not any(row.raft.state for row in now.members):
+        """Raise CredentialError if the quorum only seems lost, because of the administrator's certificate."""
+        if has_inventory(self.inventory):
             hint = "copy the directory from where the CA was last replaced; `raftctl doctor` checks the certificates"
-            self._require_tls(self._errors, self.inventory.members(), MEMBER_SECONDS, hint)
+            self._require_tls(now, self._errors, MEMBER_SECONDS, hint)
 
-    def _require_tls(
-        self, errors: Mapping[str, CallError], members: Mapping[str, Member], seconds: float, hint: str
-    ) -> None:
+    def _require_tls(self, now: ClusterStatus, errors: Mapping[str, CallError], seconds: float, hint: str) -> None:
+        """A single host may have missed a change of the CA. So more controllers must reject than accept."""
+        if now.quorum.ok:
+            return
         directory = self.inventory.credentials
-        if causes := refusals.by_tls(errors, members, directory / "ca.crt", seconds):
-            raise CredentialError(
-                f"{self.name} does not accept the credential in {directory}", causes=causes, hint=hint
-            )
+        found = refusals.by_tls(errors, self.in_order(now), directory / "ca.crt", seconds)
+        if len(found) > sum(row.raft.state is not None for row in now.members):
+            causes = {of_member(", ".join(name for name in found if found[name] == why), why) for why in found.values()}
+            text = f"{self.name} does not accept the credential in {directory}"
+            raise CredentialError(text, causes=sorted(causes), hint=hint)
 
     def ask(self, member: Member, timeout: float) -> MemberFacts:
         """Ask one controller for its status (`GET /v1/member`). Raises CallError."""
@@ -265,8 +267,7 @@ class _ByCredential(Cluster):
         if why := refusals.by_the_log(errors, _newest(answers)):
             raise CredentialError(why, hint=ASK_AGAIN)
         now = build_status(members=members, answers=answers, cluster=self.name)
-        if now.health is Health.CRITICAL:  # it may only seem so, because controllers do not talk to this machine
-            self._require_tls(errors, members, seconds, ASK_AGAIN)
+        self._require_tls(now, errors, seconds, ASK_AGAIN)
         if now.quorum.ok and members != self._members:
             self._members = members
             if not has_inventory(self.inventory):

@@ -6,7 +6,6 @@ A viewer or an operator needs no inventory either: the credential lists the memb
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 from collections.abc import Mapping
@@ -23,7 +22,6 @@ from raftctl.cluster.state import DEFAULT_ENGINE, Member, Settings
 from raftctl.errors import UsageError
 from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY
 from raftctl.inventory import model
-from raftctl.inventory.groups import OtherFileError
 from raftctl.inventory.load import find_inventory, load_inventory
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, SSHAccess
 from raftctl.member_files import config as controller
@@ -77,8 +75,13 @@ def _granted_cluster(grant: Grant, directory: Path, path: Path, options: Selecti
     """Take the hosts from the inventory at `path` if there is one, else from the credential."""
     listed = None
     if path != directory / FILE:
-        with contextlib.suppress(OtherFileError):  # such as a vault in group_vars, which this user cannot open
-            listed = {one.name: one for one in _clusters_in(path, options)}
+        try:
+            listed = {one.name: one for one in _clusters_in(path, options, skips_unreadable=True)}
+        except UsageError as error:
+            error.add_note(
+                "a credential needs no inventory: without -i and RAFTCTL_INVENTORY, it finds its own cluster"
+            )
+            raise
     names = [options.cluster or grant.cluster] if listed is None else list(listed)
     if grant.cluster not in names:
         text = f"the credential in {directory} is for the cluster {grant.cluster}, not for {', '.join(names)}"
@@ -90,13 +93,13 @@ def _granted_cluster(grant: Grant, directory: Path, path: Path, options: Selecti
     return replace(granted, named_credentials=directory)
 
 
-def _clusters_in(path: Path, options: Selection) -> list[ClusterInventory]:
+def _clusters_in(path: Path, options: Selection, *, skips_unreadable: bool = False) -> list[ClusterInventory]:
     if path.name == "controller.yaml":
         own = _own_cluster(path)
         if options.cluster not in (None, own.name):
             raise UsageError(f"this host is a member of {own.name}, not of {options.cluster}", hint=_WHERE)
         return [own]
-    inventory = load_inventory(path)
+    inventory = load_inventory(path, skips_unreadable=skips_unreadable)
     return [inventory.cluster(options.cluster)] if options.cluster else list(inventory.clusters.values())
 
 
@@ -178,7 +181,7 @@ def _of_members(name: str, path: Path, members: Mapping[str, Member]) -> Cluster
 
 
 def _host(member: Member) -> InventoryHost:
-    address, raft_port = split_address(member.raft)
+    address, api_port = split_address(member.api)
     return InventoryHost(
         name=member.name,
         role=member.role,
@@ -188,8 +191,8 @@ def _host(member: Member) -> InventoryHost:
         mysql_port=split_address(member.mysql)[1] if member.mysql else model.MYSQL_PORT,
         mysql_socket=model.MYSQL_SOCKET,
         mysql_service=model.MYSQL_SERVICE,
-        raft_port=raft_port,
-        api_port=split_address(member.api)[1],
+        raft_port=split_address(member.raft)[1],
+        api_port=api_port,
         directory=model.DIRECTORY,
         services="",
         zone=member.zone,

@@ -11,6 +11,9 @@ from raftctl.cluster.access import EXPIRED, REVOKED, Position
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member
 
+_OTHER_CA = "it has another CA: the credential is another cluster's, or a recovery of access has voided it"
+_REJECTS = "it rejects the certificate, which has expired by its clock, or is not from its present CA"
+
 
 def position(facts: MemberFacts) -> Position:
     return facts.state.incarnation, facts.raft.applied_index
@@ -27,8 +30,8 @@ def by_the_log(errors: Mapping[str, CallError], newest: MemberFacts | None) -> s
 
 def by_tls(
     errors: Mapping[str, CallError], members: Mapping[str, Member], authority: Path, timeout: float
-) -> list[str]:
-    """Return a line for each of `members` whose controller runs, but shares no trust with this machine.
+) -> dict[str, str]:
+    """Return the cause for each of `members` whose controller runs, but shares no trust with this machine.
 
     A controller that rejects a certificate just hangs up, as one does that ends. So ask it again, without one."""
 
@@ -43,10 +46,5 @@ def by_tls(
     again = in_parallel(
         {name: members[name] for name in reasons if reasons[name] == HUNG_UP}, answers_strangers, timeout
     )
-    foreign = ", ".join(name for name in reasons if reasons[name] == UNTRUSTED)
-    rejecting = ", ".join(name for name in again if again[name] is True)
-    causes = {
-        foreign: "its CA is another one, so the credential is probably another cluster's",
-        rejecting: "it rejects the certificate, which has expired by its clock, or is not from its present CA",
-    }
-    return [f"{names}: {text}" for names, text in causes.items() if names]
+    foreign = {name: _OTHER_CA for name in reasons if reasons[name] == UNTRUSTED}
+    return foreign | {name: _REJECTS for name in again if again[name] is True}

@@ -99,12 +99,12 @@ def find_inventory(
     )
 
 
-def load_inventory(path: str | Path) -> Inventory:
+def load_inventory(path: str | Path, *, skips_unreadable: bool = False) -> Inventory:
     """Read and check an inventory, in any format that Ansible takes.
 
     Raises UsageError, which says where the first fault is."""
     path = Path(path)
-    return _inventory_from(read_inventory(path), path)
+    return _inventory_from(read_inventory(path, skips_unreadable=skips_unreadable), path)
 
 
 def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Inventory:

@@ -37,8 +37,10 @@ _INI_CHILD: Final = re.compile(r"([^:\]\s]+)\s*(?:[#;].*)?")
 _INI_HINT: Final = "sections are [GROUP], [GROUP:vars] and [GROUP:children]; write variables as name=value"
 
 
-def read_inventory(path: Path) -> GroupTree:
-    """Read a file or directory, the variables beside it, and Ansible's configuration. Raises UsageError."""
+def read_inventory(path: Path, *, skips_unreadable: bool = False) -> GroupTree:
+    """Read a file or directory, the variables beside it, and Ansible's configuration. Raises UsageError.
+
+    `skips_unreadable`: leave out the files of variables that this user cannot open, such as a vault."""
     defaults = configured()
     behaviour = defaults.pop(HASH_BEHAVIOUR, None)
     tree = GroupTree(defaults=defaults, merges=behaviour is not None and behaviour.value == "merge")
@@ -55,7 +57,7 @@ def read_inventory(path: Path) -> GroupTree:
         for document in documents:
             if document is not None or not is_directory:
                 tree.add(document, name=str(source))
-    tree.finish(functools.partial(_variables, path if is_directory else path.parent))
+    tree.finish(functools.partial(_variables, path if is_directory else path.parent, skips_unreadable=skips_unreadable))
     return tree
 
 
@@ -77,7 +79,7 @@ def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
     return _parse_ini(text, name=str(path), known=groups)
 
 
-def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
+def _variables(base: Path, kind: str, name: str, *, skips_unreadable: bool) -> Iterator[Mapping[str, Any]]:
     """Yield the content of each file that `group_vars` or `host_vars` (`kind`) has for `name`."""
     places = (base / kind / f"{name}{suffix}" for suffix in ("", *_YAML))
     found = next((place for place in places if os.access(place, os.F_OK)), None)
@@ -91,7 +93,8 @@ def _variables(base: Path, kind: str, name: str) -> Iterator[Mapping[str, Any]]:
         except UsageError as error:
             if b"raftctl" in data:
                 raise
-            raise OtherFileError(error.what, causes=error.causes, hint=error.hint) from None
+            if not skips_unreadable:
+                raise OtherFileError(error.what, causes=error.causes, hint=error.hint) from None
 
 
 def _holds_variables(entry: Path) -> bool:

@@ -50,7 +50,8 @@ class Team:
         wait_until(lambda: self.run(who, "check").returncode == code, what=f"the check of {who} exits with {code}")
 
     def administer(self, command: str) -> Any:
-        assert (done := self.stage.raftctl("--timeout", "60s", "-o", "json", *command.split())).returncode == 0, done
+        done = self.stage.raftctl("--timeout", "60s", "-o", "json", *command.split())
+        assert done.returncode == 0, done
         return json.loads(done.stdout)
 
     def grant(self, name: str, role: str, *, out: str = "", expires: str = "90d") -> Any:

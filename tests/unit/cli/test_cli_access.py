@@ -14,9 +14,11 @@ from raftctl.cli.main import app
 from raftctl.cli.options import FOR_OPERATORS, FOR_VIEWERS, WITHOUT_CREDENTIAL
 from raftctl.client.credential import Grant
 from raftctl.cluster.access import REVOKED, AccessList, Validity
+from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import AccessRole, Credential, Pause
 from raftctl.formats import to_stored
-from tests.support.builders.member_facts import healthy, member, with_state
+from tests.support.builders.fake_controllers import fake_cluster, make_credentials
+from tests.support.builders.member_facts import healthy, member, with_mysql_state, with_state
 
 NOW = dt.datetime.now(dt.UTC)
 UNKNOWN = 3
@@ -76,9 +78,16 @@ def test_the_controller_with_the_newest_log_is_right(orders, viewer, raftctl, ah
 
 
 def test_a_silent_cluster_is_critical(orders, viewer, raftctl):
-    for name in orders.controllers:
-        orders.add_down(name)
+    for controller in orders.controllers.values():
+        controller.close()
     assert raftctl("check").returncode == 2
+
+
+def test_one_member_with_another_authority_hides_no_outage(orders, viewer, raftctl, tmp_path):
+    orders.controllers["db1"].replies["GET /v1/member"] = (200, with_mysql_state(facts_of(orders), MySQLState.DOWN))
+    with fake_cluster(tmp_path / "other", make_credentials()) as other:
+        orders.place("db3", other.add("db3", {}).address)
+        assert raftctl("check").returncode == 2
 
 
 def test_a_credential_follows_the_members_and_warns_of_its_end(orders, viewer, raftctl):
@@ -95,6 +104,8 @@ def test_an_inventorys_secrets_are_not_needed(orders, viewer, raftctl):
     (orders.directory / "group_vars/all.yml").write_text("{ unreadable, as a vault is")
     assert raftctl("check").returncode == 0
     assert raftctl("check", "--cluster", "invoices").returncode == UNKNOWN
+    orders.inventory.write_text(orders.inventory.read_text().replace("orders:", "staging:"))
+    assert raftctl("check").returncode == UNKNOWN
 
 
 def test_nothing_falls_back_to_the_administrators_ways(orders, viewer, raftctl, monkeypatch):
