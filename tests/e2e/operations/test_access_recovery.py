@@ -185,6 +185,8 @@ def test_a_primary_out_of_reach_hands_over_and_a_failover_follows(stage: Stage, 
     if stage.status().leader == stage.healthy_primary():
         stage.switch_over()
     away = stage.healthy_primary()
+    granted = stage.raftctl("access", "grant", "alice", "--role", "viewer", "--out", str(tmp_path / "alice"), "--yes")
+    assert granted.returncode == 0, granted
     with connect_soon(stage) as conn:
         conn.execute("DROP TABLE IF EXISTS raftctl_written")
     ways = itertools.cycle([stage.endpoint(name) for name in HOSTS])
@@ -198,7 +200,9 @@ def test_a_primary_out_of_reach_hands_over_and_a_failover_follows(stage: Stage, 
         stage = reopened(stage)
         primary = stage.healthy_primary()
         assert primary != away
-        assert json.loads(stage.raftctl("bootstrap", "--dry-run", "-o", "json").stdout)["changed"] == []
+        listed = json.loads(stage.raftctl("access", "list", "-o", "json").stdout)
+        assert [one["state"] for one in listed["credentials"]] == ["void"]
+        assert json.loads(stage.raftctl("bootstrap", "--yes", "-o", "json").stdout)["changed"] == []
         stage.sandbox.kill(primary, Target.MYSQLD)
         stage.wait_new_primary(primary)
         assert writer.wait_for(20, WAIT_SECONDS)
