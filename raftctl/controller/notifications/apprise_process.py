@@ -115,7 +115,7 @@ def _correct_bot_requests() -> None:
             raise requests.RequestException(f"errcode={refusal[1]}")
         return answer
 
-    requests.post = corrected
+    requests.post = corrected  # type: ignore[assignment]
 
 
 def _give_way() -> None:
