@@ -90,7 +90,6 @@ listen {name}-primary
 listen {name}-replicas
     bind {replicas}
 {_NO_HANGS}
-    balance leastconn
     use_backend {name}-primary if {{ nbsrv({name}-replicas) eq 0 }}
     default-server disabled
 {_readers(cluster, proxy, lines)}
@@ -148,7 +147,6 @@ listen {name}-primary
 
 listen {name}-replicas
     bind {replicas}
-    balance leastconn
     use_backend {name}-primary if {{ nbsrv({name}-replicas) eq 0 }}
     option httpchk GET /replica?lag={_milliseconds(proxy.lag_seconds_max)}
 {checks}
@@ -157,16 +155,17 @@ listen {name}-replicas
 
 
 def _readers(cluster: ClusterInventory, proxy: Proxy, lines: Mapping[str, str]) -> str:
-    """Return the servers of the replicas' port. `lines` has one for each member with MySQL. Raises UsageError."""
+    """Return the balancing and servers of the replicas' port. `lines` has one for each member. Raises UsageError."""
     if not proxy.zone:
-        return "\n".join(lines.values())
+        return "\n".join(("    balance leastconn", *lines.values()))
     zones = by_zone(host.member for host in cluster.hosts if host.has_mysql)
     if proxy.zone not in zones:
         hint = f"give --zone one of {', '.join(zones)}" if zones else "set raftctl_zone for the hosts in the inventory"
         raise UsageError(f"{cluster.name} has no MySQL server in zone {proxy.zone!r}", hint=hint)
     servers = (line if name in zones[proxy.zone] else f"{line} backup" for name, line in lines.items())
     comment = "    # The other zones share the reads while no replica in this one can serve them."
-    return "\n".join((comment, "    option allbackups", *servers))
+    # With leastconn, HAProxy 3.2 closes each connection that should go to these backup servers.
+    return "\n".join(("    balance roundrobin", comment, "    option allbackups", *servers))
 
 
 def _binds(proxy: Proxy) -> tuple[str, str]:

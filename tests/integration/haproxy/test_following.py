@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import json
 import select
 import socket
 from collections.abc import Iterator
@@ -213,22 +212,6 @@ def test_reads_leave_bad_replicas_and_fall_back_to_the_primary(scene: Scene) -> 
     assert heard(scene.dial(reads=True)) == primary.name
     lagging.say(replica="yes")
     scene.client_of(lagging, reads=True)
-
-
-def test_reads_stay_in_the_zone_while_a_replica_there_works(tmp_path: Path, version: str) -> None:
-    (directory := tmp_path / "zones").mkdir()
-    with scripted_cluster(directory, dict.fromkeys(("db1", "r1", "db2", "db3"), "127.0.0.1")) as members:
-        primary, near, *far = members
-        listed = json.loads((directory / "inventory.json").read_text())
-        listed["orders"]["hosts"]["r1"] |= {"raftctl_zone": "a #1", "raftctl_role": "async", "raftctl_vote": False}
-        (directory / "inventory.json").write_text(json.dumps(listed))
-        with started(tmp_path, members, version, "--zone", "a #1") as scene:
-            for serving, expected in (([near, *far], [near]), (far, far), ([], [primary]), ([near, *far], [near])):
-                for member in (near, *far):
-                    member.say(replica="yes" if member in serving else "no")
-                    scene.let_ask(member)
-                assert {heard(scene.dial(reads=True)) for _ in range(6)} == {member.name for member in expected}
-            assert heard(scene.dial()) == primary.name
 
 
 def test_after_a_reload_the_old_process_follows_too(scene: Scene) -> None:

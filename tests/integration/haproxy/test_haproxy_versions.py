@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from pathlib import Path
 
@@ -36,3 +37,20 @@ def test_two_clusters_load_without_a_warning_and_clients_follow(tmp_path: Path, 
             assert heard(client) == ""
             scene.client_of(new)
             scene.client_of(old, reads=True)
+
+
+@pytest.mark.parametrize("version", [*VERSIONS, "newest"])
+def test_reads_stay_in_the_zone_while_a_replica_there_works(tmp_path: Path, version: str) -> None:
+    (directory := tmp_path / "zones").mkdir()
+    with scripted_cluster(directory, dict.fromkeys(("db1", "r1", "db2", "db3"), "127.0.0.1")) as members:
+        primary, near, *far = members
+        listed = json.loads((directory / "inventory.json").read_text())
+        listed["orders"]["hosts"]["r1"] |= {"raftctl_zone": "a #1", "raftctl_role": "async", "raftctl_vote": False}
+        (directory / "inventory.json").write_text(json.dumps(listed))
+        with started(tmp_path, members, version, "--zone", "a #1") as scene:
+            for serving, expected in (([near, *far], [near]), (far, far), ([], [primary]), ([near, *far], [near])):
+                for member in (near, *far):
+                    member.say(replica="yes" if member in serving else "no")
+                    scene.let_ask(member)
+                assert {heard(scene.dial(reads=True)) for _ in range(6)} == {member.name for member in expected}
+            assert heard(scene.dial()) == primary.name
