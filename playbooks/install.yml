@@ -3,20 +3,29 @@
 - name: Install packages
   hosts: "{{ cluster | default('all') }}"
   become: true
-  gather_subset: [min]
+  gather_facts: false
   timeout: "{{ step_seconds }}"
   vars_files: [vars/common.yml]
   vars:
-    mysql_packages: [mysql-server]
+    # mysql-server would replace another vendor's server.
+    mysql_packages: "{{ [] if mysql_found.load_state == 'loaded' and mysql_found.mysqld is abs else ['mysql-server'] }}"
+    python_package: python3.11  # beside the default one
     mysql_unit: "{{ mysql_service }}"
     epel_package: epel-release
     backup_settings: "{{ raftctl_settings.backup if raftctl_settings.backup | default(none) is mapping else {} }}"
   tasks:
-    - name: Install Python for raftctl
-      ansible.builtin.package:
-        name: "{{ 'python3' if ansible_facts.python.version.minor >= 11 else 'python3.11' }}"  # beside the default one
-        state: present
-      timeout: "{{ package_seconds }}"
+    - name: Find Python and MySQL
+      ansible.builtin.import_tasks: tasks/find_mysql.yml
+
+    - name: Gather facts
+      ansible.builtin.setup:
+        gather_subset: [min]
+
+    - name: Install Python, unless raftctl brings its own
+      when: ansible_facts.python.version.minor < 11 and (playbook_dir ~ '/../../../../bundle.json') is not file
+      ansible.builtin.import_tasks: tasks/packages.yml
+      vars:
+        package_names: "{{ python_package }}"
 
     - name: Install what backups need
       ansible.builtin.include_tasks: tasks/install_restic.yml
@@ -25,11 +34,11 @@
     - name: Install and start MySQL
       when: has_mysql
       block:
-        - name: Install MySQL, time limit in seconds {{ package_seconds }}
-          ansible.builtin.package:
-            name: "{{ mysql_packages }}"
-            state: present
-          timeout: "{{ package_seconds }}"
+        - name: Install MySQL
+          when: mysql_packages | length > 0
+          ansible.builtin.import_tasks: tasks/packages.yml
+          vars:
+            package_names: "{{ mysql_packages }}"
 
         - name: Find MySQL
           ansible.builtin.import_tasks: tasks/find_mysql.yml

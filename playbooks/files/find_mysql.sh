@@ -31,6 +31,7 @@ listening_socket() {
 [ -n "$socket" ] || socket=$(listening_socket)
 echo "service=${unit:-mysql.service}"
 echo "socket=${socket:-/run/mysqld/mysqld.sock}"
+echo "load_state=$(property "$unit" LoadState)"
 echo "user=$(property "$unit" User)"
 
 # The programs beside the unit's mysqld come first: they have its version.

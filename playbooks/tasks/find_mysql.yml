@@ -1,6 +1,9 @@
 ---
 # Find mysqld's unit, socket and programs, for the variables in vars/common.yml. The inventory comes first, then what
 # `raftctl bootstrap` has found, then a search on the host.
+- name: Find Python
+  ansible.builtin.import_tasks: find_python.yml
+
 - name: Read the controller's configuration
   ansible.builtin.slurp:
     src: "{{ raftctl_directory }}/controller.yaml"

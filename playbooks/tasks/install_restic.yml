@@ -13,16 +13,14 @@
     restic_packages: "{{ ['tar'] + ([] if restic_found.rc == 0 else ['restic']) }}"
   block:
     - name: Install restic and tar from the host's repositories
-      ansible.builtin.package:
-        name: "{{ restic_packages }}"
-        state: present
-      timeout: "{{ package_seconds }}"
+      ansible.builtin.import_tasks: packages.yml
+      vars:
+        package_names: "{{ restic_packages }}"
   rescue:
     - name: Add EPEL, which has restic for RHEL and its relatives
-      ansible.builtin.package:
-        name: "{{ epel_package }}"
-        state: present
-      timeout: "{{ package_seconds }}"
+      ansible.builtin.import_tasks: packages.yml
+      vars:
+        package_names: "{{ epel_package }}"
       when: ansible_facts.os_family == 'RedHat'
 
     - name: Refresh apt's lists
@@ -31,7 +29,6 @@
       when: ansible_facts.os_family == 'Debian'
 
     - name: Try again to install restic and tar
-      ansible.builtin.package:
-        name: "{{ restic_packages }}"
-        state: present
-      timeout: "{{ package_seconds }}"
+      ansible.builtin.import_tasks: packages.yml
+      vars:
+        package_names: "{{ restic_packages }}"

@@ -15,6 +15,16 @@ raftctl_settings: "{{ (raftctl | from_yaml if raftctl | default(none) is string 
 mysql_settings: "{{ raftctl_settings.mysql | default({}, true) }}"
 has_mysql: "{{ raftctl_role | default('data') != 'witness' }}"
 
+# These need tasks/packages.yml.
+is_rhel_8: "{{ ansible_facts.pkg_mgr == 'dnf' and ansible_facts.distribution_major_version == '8' }}"
+package_result: "{{ package_by_dnf if is_rhel_8 else package_by_module }}"
+
+# These need tasks/read_status.yml.
+cluster_status: "{{ status.stdout | from_json }}"
+cluster_servers: "{{ cluster_status.members | selectattr('mysql') | selectattr('mysql.version') }}"
+mysql_versions: >-
+  {{ dict(cluster_servers | map(attribute='name') | zip(cluster_servers | map(attribute='mysql.version') | map('regex_search', '[0-9.]+'))) }}
+
 # These need tasks/find_mysql.yml.
 mysql_found: "{{ dict(mysql_search.stdout_lines | map('split', '=', 1)) }}"
 mysql_service: "{{ raftctl_mysql_service | default(mysql_found.service) }}"

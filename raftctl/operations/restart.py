@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap.checks.startup import read_startup, startup_error
+from raftctl.bootstrap.checks.script import run_python
+from raftctl.bootstrap.checks.startup import _ASK, read_startup, startup_error
 from raftctl.bootstrap.server_change import while_starting
 from raftctl.client.api import CallError
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster
@@ -26,10 +27,12 @@ from raftctl.hosts.reach import located, reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.config import Secrets, load_secrets
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.replication import existing_setup
 from raftctl.operations import restart_plan
 from raftctl.operations.requests import PrimaryChange
 from raftctl.operations.restart_plan import CATCHING_UP
+from raftctl.planner.refusal import Reason
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
 from raftctl.waiting import Deadline
@@ -44,7 +47,6 @@ _HOST_SECONDS: Final = 30.0
 _SANDBOX_SECONDS: Final = 240.0  # more than the sandbox's stop command needs
 _LOG_LINES: Final = 100
 _ERRORS_SHOWN: Final = 3
-"""Carries out the switchover that the leader has planned, and returns the new primary. Raises RaftctlError."""
 
 
 class RollingRestart:
@@ -87,7 +89,8 @@ class RollingRestart:
         hosts = [cluster.inventory.host(name) for name in plan.names]
         for name in plan.names[len(plan.down) :]:
             restart_plan.require_writes_go_on(status, name)
-        target = self._plan_switchover(status).target if plan.switches_over and not plan.down else None
+        asks = plan.switches_over and not plan.down
+        change = self._plan_switchover(status) if asks else None
         progress("checking the hosts")
         secrets = load_secrets(cluster.inventory.credentials / "secrets.json")
         warnings: dict[str, str | None] = {}
@@ -97,13 +100,16 @@ class RollingRestart:
             warnings[host.name] = self._servers[host.name].check(secrets, is_down=host.name in plan.down)
 
         on_all(check, hosts)
+        if elects := asks and change is None:
+            self._check_versions(status, None)
         found = [text for name in plan.names if (text := warnings[name])]
         found += map(restart_plan.skipped_text, plan.skipped)
         self.warnings = [*filter(None, [restart_plan.warning(status, plan)]), *found]
-        return [Step(self._in_turn, plan=[*restart_plan.describe(status, plan, target), *found])]
+        lines = restart_plan.describe(status, plan, change.target if change else None, elects=elects)
+        return [Step(self._in_turn, plan=[*lines, *found])]
 
     def _in_turn(self) -> Iterator[Step]:
-        """A running mysqld stops only as a replica of a healthy cluster."""
+        """A running mysqld stops only in a healthy cluster, and as a replica if MySQL allows a switchover."""
         names = [*self.left]
         for number, name in enumerate(names, start=1):
             if name not in self._down:
@@ -120,9 +126,9 @@ class RollingRestart:
                 self._settle()  # it has started meanwhile, and so has read its option files
                 self.done.append(self.left.pop(0))
                 continue
-            if name == self.primary:
+            if name == self.primary and (change := self._wait_for_a_target()):
                 self._progress(f"switching over from {name}")
-                yield Step(partial(self._switch_over, self._wait_for_a_target()))
+                yield Step(partial(self._switch_over, change))
             yield Step(partial(self._restart, name), f"restarting mysqld on {name} ({number} of {len(names)})")
         self._settle()
 
@@ -136,6 +142,8 @@ class RollingRestart:
         self._servers[name].restart(answers=partial(self._answers, name), timeout=self._timeout)
         self.done.append(self.left.pop(0))
         self._progress(f"{name} is back, and catches up")
+        if name == self.primary:  # its group has elected another one
+            self.primary = self._wait_until_healthy(self._progress, self._timeout, _TROUBLE_SECONDS).primary
 
     def _status(self) -> ClusterStatus:
         return self._cluster.status(self._status_seconds)
@@ -179,13 +187,27 @@ class RollingRestart:
             progress(f"waiting: {_text(issues[0])}")
         raise _unhealthy(status, issues)
 
-    def _plan_switchover(self, status: ClusterStatus) -> PrimaryChange:
-        """Let the leader choose the target. It knows the priorities, and who must not become the primary."""
+    def _plan_switchover(self, status: ClusterStatus) -> PrimaryChange | None:
+        """Let the leader choose the target. It knows the priorities, and who must not become the primary.
+
+        Return None for the last old member of a group. It hands over by leaving, which the pre-stop command does."""
         change = PrimaryChange(self._cluster, status, "switchover", SwitchoverRequest(), self._given_timeout)
-        change.plan()
+        try:
+            change.plan()
+        except RefusedError as error:
+            if error.reason == Reason.LAST_OLD_MEMBER:
+                return None
+            raise
         return change
 
-    def _wait_for_a_target(self) -> PrimaryChange:
+    def _check_versions(self, status: ClusterStatus, change: PrimaryChange | None) -> None:
+        """A later series of MySQL takes over only if the operator has named the primary alone."""
+        is_meant = len(self._servers) == 1
+        installed = self._servers[self.primary or ""].installed() if is_meant or change is None else None
+        target = change.target if change else restart_plan.require_way_back_in(status, installed)
+        restart_plan.require_no_upgrade(status, target or "", installed if is_meant else None)
+
+    def _wait_for_a_target(self) -> PrimaryChange | None:
         """Wait until the leader would accept a switchover. Its reports may be a moment older than the status."""
         for _ in Deadline(min(self._timeout, _TROUBLE_SECONDS)).tries(_POLL_SECONDS):
             status = self._settle()
@@ -195,7 +217,7 @@ class RollingRestart:
                 refusal = error
                 self._progress(f"waiting: {error}")
             else:
-                restart_plan.require_no_upgrade(status, change.target or "")
+                self._check_versions(status, change)
                 return change
         raise refusal
 
@@ -249,6 +271,14 @@ class Mysqld:
         if is_replaced:
             return f"mysqld's program on {name} has changed since its start, so the restart may upgrade the server"
         return None
+
+    def installed(self) -> ServerVersion | None:
+        """Return the version with which the running mysqld would start again, None if it cannot be found."""
+        try:
+            said = run_python(reach(self._host), _ASK, [self._host.mysql_socket, "--version"], str)
+            return ServerVersion.parse(said.partition(" Ver ")[2])
+        except (HostError, MySQLError):
+            return None
 
     def restart(self, *, answers: Callable[[float], bool], timeout: float) -> None:
         """Restart mysqld and wait for the new process.

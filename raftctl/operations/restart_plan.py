@@ -111,16 +111,40 @@ def require_no_drain(status: ClusterStatus, but: Collection[str] = ()) -> None:
         raise RefusedError(f"{name} is drained", reason=Reason.DRAINED, hint=hint)
 
 
-def require_no_upgrade(status: ClusterStatus, target: str) -> None:
-    """Raise RefusedError if `target` has a later series of MySQL than another member. There would be no way back."""
-    versions = {row.name: row.mysql.version for row in _members(status) if row.mysql and row.mysql.version}
-    series = {name: ServerVersion.parse(version)[:2] for name, version in versions.items()}
+def _versions(status: ClusterStatus) -> dict[str, ServerVersion]:
+    return {r.name: ServerVersion.parse(r.mysql.version) for r in _members(status) if r.mysql and r.mysql.version}
+
+
+def require_way_back_in(status: ClusterStatus, installed: ServerVersion | None) -> str:
+    """Raise RefusedError if a group would not take its old primary back with the `installed` program.
+
+    Return a member of the version that the group will elect."""
+    versions, name = _versions(status), status.primary
+    others = [row.name for row in _members(status) if row.role == MemberRole.DATA and row.name != name]
+    successor = min(versions.keys() & others, key=lambda other: (versions[other], other))
+    if installed is None or not (installed >= versions[successor] or installed.can_clone(versions[successor])):
+        raise RefusedError(
+            f"{name} could not join its group again: it would start with MySQL {installed or 'of an unknown version'},"
+            f" and the others have {versions[successor]}",
+            reason=Reason.LAST_OLD_MEMBER,
+            hint=f"install MySQL {versions[successor]} on {name} first, or use playbooks/upgrade.yml",
+        )
+    return successor
+
+
+def require_no_upgrade(status: ClusterStatus, target: str, upgraded: ServerVersion | None = None) -> None:
+    """Raise RefusedError if `target` has a later series of MySQL than another member. There would be no way back.
+
+    `upgraded`: the primary's version after its restart, if the operator has asked for just that restart."""
+    versions = _versions(status) | ({status.primary: upgraded} if status.primary and upgraded else {})
+    series = {name: version[:2] for name, version in versions.items()}
     if older := [name for name in series if series[name] < series.get(target, ())]:
+        hint = f"to upgrade, install the new MySQL on these members, and restart {status.primary} last, alone"
         raise RefusedError(
             f"{target} has MySQL {versions[target]}, and a replica cannot be older than its source",
             causes=[f"{name} has MySQL {versions[name]}" for name in older],
             reason="older-replica",
-            hint=f"if these members are upgraded next, run `raftctl switchover --to {target}`",
+            hint=hint,
         )
 
 
@@ -176,11 +200,15 @@ def warning(status: ClusterStatus, plan: Plan) -> str | None:
     return None
 
 
-def describe(status: ClusterStatus, plan: Plan, target: str | None) -> list[str]:
-    """Return the plan in words. `target`: the member that the leader would choose for a switchover now."""
+def describe(status: ClusterStatus, plan: Plan, target: str | None, *, elects: bool = False) -> list[str]:
+    """Return the plan in words. `target`: the member that the leader would choose for a switchover now.
+
+    `elects`: the primary is the last old member of a group, so there is no switchover."""
     lines = []
     for name in plan.names:
-        if name == plan.primary:
+        if name == plan.primary and elects:
+            lines.append(f"{name} leaves the group, which elects a newer member: writes pause for a moment")
+        elif name == plan.primary:
             best = f"the best replica, now {target}" if target else "the best replica"
             lines.append(f"switchover from {name} to {best}: writes pause for a moment, and clients must reconnect")
         what = f"start mysqld on {name}, which is down" if name in plan.down else f"restart mysqld on {name}"

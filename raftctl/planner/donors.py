@@ -16,6 +16,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.backup_duties import Reports, whole_replicas
+from raftctl.planner.view import version_of
 
 FROM_PRIMARY: Final = ", as a copy of the primary"  # ends the reason of a request. Histories store it: never change it
 
@@ -42,6 +43,8 @@ def near_donor(state: ClusterState, me: str, reports: Reports, held: GTIDSet) ->
     """Return the neighbour to copy now, "" if there is none. `held`: what the primary had after the clearance."""
     failed = reports[me].failed_paths if me in reports else {}
     near = [m for m in neighbours(state, me) if not (m in failed and failed[m].code in CLIENT_ERRORS)]
+    if own := version_of(reports[me].observation if me in reports else None)[:2]:  # CLONE needs the same series
+        near = [m for m in near if m in reports and version_of(reports[m].observation)[:2] == own]
     return next((m for m in whole_replicas(state, reports) if m in near and _can_give(reports[m], me, held)), "")
 
 

@@ -124,4 +124,4 @@ def switchover_target(
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    return min(fit, key=lambda m: (len(failures_in(state, view, m)), rank(state, m), m))
+    return min(fit, key=lambda m: (len(failures_in(state, view, m)), view.series(m), rank(state, m), m))

@@ -101,6 +101,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     writes_held: bool = False  # the primary is read-only because its group had too few members
     switchover_seconds: float = 0.0  # how long the change of primary has lasted
     plugin_hangs: bool = False  # START or STOP GROUP_REPLICATION does not end
+    newer_primary: str = ""  # the version of the primary's MySQL, if that is of a later series than this one
     needs_purged: bool = False  # no member has the binary logs that this one needs
     is_hard_to_reach: bool = False  # too few members could get this one's binary log (rule R17)
 

@@ -60,6 +60,8 @@ class Reason(enum.StrEnum):
     INVALID_MEMBER = "invalid-member"
     INVALID_SETTINGS = "invalid-settings"
     NEEDS_UPGRADE = "needs-upgrade"
+    NEWER_MYSQL = "newer-mysql"
+    LAST_OLD_MEMBER = "last-old-member"
     HOOK_REFUSED = "hook-refused"
     RAFT_REFUSED = "raft-refused"
     NOT_SUPPORTED = "not-supported"  # by this engine

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 import msgspec
@@ -107,6 +108,14 @@ class ClusterView(msgspec.Struct, frozen=True):
         report = self.report(state, member)
         return report.mysql.state if report and report.mysql else None
 
+    def mysql_version(self, member: str) -> tuple[int, ...]:
+        """Return the version that the member's mysqld had at its last report, however old. () if it is unknown."""
+        return version_of(self.members[member].report.observation) if member in self.members else ()
+
+    def series(self, member: str) -> tuple[int, ...]:
+        """Return (8, 4) for MySQL 8.4.2. A replica may be unable to follow a source of a later series."""
+        return self.mysql_version(member)[:2]
+
     def fenced(self, state: ClusterState, members: Iterable[str]) -> dict[str, MemberReport]:
         """Return the last reports, however old, of those `members` that are fenced in this epoch."""
         reports = {m: self.members[m].report for m in members if m in self.members}
@@ -134,6 +143,11 @@ class ClusterView(msgspec.Struct, frozen=True):
     def silent(self, state: ClusterState, member: str) -> bool:
         """Whether no report from `member` has arrived for `silence_deadline` seconds."""
         return self.report(state, member) is None and self.listening_seconds >= state.settings.silence_deadline
+
+
+def version_of(seen: MySQLObservation | None) -> tuple[int, ...]:
+    """Return (8, 4, 3) for `8.4.3-3`, and () without an observation."""
+    return tuple(map(int, re.findall(r"\d+", seen.version)[:3])) if seen else ()
 
 
 def disk_stall(report: MemberReport | None) -> str:

@@ -5,6 +5,7 @@ tests use one set of hosts, in this order."""
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import shutil
@@ -116,7 +117,10 @@ def upgrade(installed: ContainerHosts) -> None:
 def test_a_rolling_upgrade_loses_no_write_and_changes_nothing_the_second_time(installed: ContainerHosts) -> None:
     for name in MEMBERS:
         installed.sh(name, "echo 'deb [trusted=yes] file:/srv/newer ./' >> /etc/apt/sources.list && apt-get update -qq")
+    installed.raftctl("member", "set", installed.stage().healthy_primary(), "zone=a", "--yes")
+    installed.raftctl("config", "set", "failover.prefer_zone=a", "failover.cooldown=1h", "--yes")
     upgrade(installed)
+    assert json.loads(installed.raftctl("-o", "json", "config", "show"))["switches_back"]
     assert installed.play("upgrade.yml") == 0
 
 

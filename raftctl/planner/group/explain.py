@@ -5,7 +5,6 @@ loss and calls `decide` to see what the leader would do."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Mapping
 
 import msgspec
@@ -218,7 +217,6 @@ def _rank(state: ClusterState, view: ClusterView, member: GroupMember) -> tuple[
     https://dev.mysql.com/doc/refman/8.4/en/group-replication-single-primary-mode.html"""
     name = name_of(state, view, member)
     seen = view.members[name].report.observation if name in view.members else None
-    version = [int(number) for number in re.findall(r"\d+", seen.version)[:3]] if seen else []
     settings = seen.group.settings if seen and seen.group else {}
     weight = int(settings.get("member_weight", member_weight(state, name) if name in state.members else 0))
-    return version, -weight, member.server_uuid
+    return view.mysql_version(name), -weight, member.server_uuid

@@ -288,11 +288,9 @@ def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, Mem
     # A group that somebody bootstrapped by hand has the newest writes, if the others have nothing that it lacks.
     most = max(_foreign_gtids(left[m]).count() for m in able)
     able = [m for m in able if _foreign_gtids(left[m]).count() == most]
-    avoided = {
-        m: (m != state.target, m == failed, len(failures_in(state, view, m)), m in state.drains, m in behind)
-        for m in able
-    }
-    return min(able, key=lambda m: (avoided[m], rank(state, m), m))
+    # A group may refuse every member whose MySQL is older than its founder's.
+    first = {m: (m != state.target, m == failed, len(failures_in(state, view, m)), view.mysql_version(m)) for m in able}
+    return min(able, key=lambda m: (first[m], m in state.drains, m in behind, rank(state, m), m))
 
 
 def _foreign_gtids(report: MemberReport) -> GTIDSet:

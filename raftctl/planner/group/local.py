@@ -292,6 +292,9 @@ def _outside(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         return LocalPlan(note=f"waits for {state.target} to become the primary")
     if _is_to_stay_out(state, me):
         return _stay_out(state, context)
+    if context.newer_primary:  # MySQL would refuse both the join and a CLONE
+        versions = f"it has MySQL {seen.version}, and the group has {context.newer_primary}"
+        return LocalPlan(note=f"cannot join: {versions}. Upgrade it, for example with playbooks/upgrade.yml")
     return _join(state, me, seen, context)
 
 

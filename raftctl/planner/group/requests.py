@@ -41,9 +41,14 @@ def request_switchover(
         return [Refusal(Reason.PRIMARY_UNHEALTHY, text, state.primary)]
     if not stalled and (refusal := _held_up(state, view, groups)):
         return [refusal]
-    chosen = switchover_target(
-        state, view, target, lambda m: unfit(state, view, m) or (None if stalled else _lagging(view, m))
-    )
+
+    def refuse(member: str) -> Refusal | None:
+        # A stalled primary is killed, and the group then elects its successor.
+        return unfit(state, view, member) or (
+            None if stalled else _lagging(view, member) or _newer(state, view, member)
+        )
+
+    chosen = switchover_target(state, view, target, refuse)
     if isinstance(chosen, list):
         return chosen
     return BeginSwitchover(based_on=state.version, target=chosen, why=f"requested by {by}", by=by)
@@ -79,6 +84,26 @@ def _lagging(view: ClusterView, member: str) -> Refusal | None:
     if lag is None or lag <= LAG_SECONDS_MAX:
         return None
     return Refusal(Reason.LAGGING, f"{member} is {lag:.0f} s behind", member)
+
+
+def _newer(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
+    """Refuse a target that does not have the group's lowest version, patch level included, as MySQL does."""
+    seen = view.members[member].report.observation
+    if seen is None or seen.group is None or (seen.group.has_several_primaries and not seen.read_only):
+        return None
+    inside = sorted(name_of(state, view, one) for one in seen.group.members)
+    older = [m for m in inside if () < view.mysql_version(m) < view.mysql_version(member)]
+    if not older:
+        return None
+    versions = ", ".join(f"{m} has {'.'.join(map(str, view.mysql_version(m)))}" for m in older)
+    text = f"{member} has MySQL {seen.version}, but {versions}: a group's primary must have its lowest version"
+    if others := [m for m in older if m != state.primary]:
+        return Refusal(Reason.NEWER_MYSQL, text, member, f"switch over to {others[0]}, or upgrade MySQL there first")
+    hint = (
+        f"upgrade MySQL on {state.primary} without a switchover: when its service stops, it leaves the group, and the"
+        " others elect a primary. playbooks/upgrade.yml does that"
+    )
+    return Refusal(Reason.LAST_OLD_MEMBER, text, member, hint)
 
 
 def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:

@@ -8,7 +8,6 @@ and no other server can ever give it to a write."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -20,6 +19,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.view import version_of
 
 Reports = Mapping[str, MemberReport]  # the latest of each other member
 _SKIPS_SAFELY_SINCE: Final = (8, 0, 33)
@@ -146,8 +146,7 @@ def _takes_skip_for_ack(seen: MySQLObservation) -> bool:
 
     MySQL does not send a replica the GTIDs that it had when it connected. Old versions count such a skipped transaction
     as acknowledged, and with it all earlier ones. 8.0.28 does so, and 8.0.33 does not."""
-    version = tuple(map(int, re.findall(r"\d+", seen.version)[:3]))
-    return seen.semi_sync.source_enabled and version < _SKIPS_SAFELY_SINCE
+    return seen.semi_sync.source_enabled and version_of(seen) < _SKIPS_SAFELY_SINCE
 
 
 def _instead_of_rebuild(plan: LocalPlan, state: ClusterState, found: Findings) -> LocalPlan | None:

@@ -43,7 +43,7 @@ from raftctl.planner.local.stalls import (
     stalled_applier,
 )
 from raftctl.planner.plans import LocalContext, LocalPlan
-from raftctl.planner.view import receives
+from raftctl.planner.view import receives, version_of
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
 ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist
@@ -277,6 +277,7 @@ class Memory:
     ) -> LocalContext:
         before = self.report.observation
         group = seen.group if seen else None
+        primary = known.reports[state.primary].observation if state.primary in known.reports else None
         return LocalContext(
             confirmed=known.confirmed,
             lease_valid=known.lease_valid,
@@ -307,6 +308,9 @@ class Memory:
             lost=self.high_water.held.lost,
             has_given_up=bool(self.high_water.held.given_up - known.findings.harmless),
             has_twin=bool(self._twin),
+            newer_primary=primary.version
+            if primary and group and version_of(primary)[:2] > version_of(seen)[:2]
+            else "",
             needs_purged=bool(
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
             ),

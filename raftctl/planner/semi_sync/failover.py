@@ -183,21 +183,22 @@ def _wait_for_more(
 
     Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
     durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target,
-    for one that is not drained, or for one whose zone matters.
+    for one that is not drained, or for one whose zone or older MySQL matters.
     Wait longer to promote the failed primary again: its fault may last, and no replica could replace it then."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     is_same = made.target == state.previous_primary and not state.target
     needed = is_same or made.required_acks < state.required_acks or state.target in late
-    needed = needed or made.target in state.drains or any(_zone_matters(state, view, m, made.target) for m in late)
+    needed = needed or made.target in state.drains or any(_is_worth_a_wait(state, view, m, made.target) for m in late)
     if not needed or not late or view.waited_seconds > (SUCCESSOR_SECONDS if is_same else MORE_REPORTERS_SECONDS):
         return None
     return [Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m) for m in late]
 
 
-def _zone_matters(state: ClusterState, view: ClusterView, member: str, target: str) -> bool:
-    """Whether a replica is worth a short wait: `durability: zone` may need it, or its zone is the better one."""
+def _is_worth_a_wait(state: ClusterState, view: ClusterView, member: str, target: str) -> bool:
+    """Whether `durability: zone` may need this replica, or its zone or its series of MySQL is the better one."""
     is_better = len(zones_of(state, (member, target))) > 1 and rank(state, member) < rank(state, target)
-    return (is_better or is_zoned(state)) and not _has_just_left(state, view, member)
+    is_older = () < view.series(member) < view.series(target)
+    return (is_better or is_older or is_zoned(state)) and not _has_just_left(state, view, member)
 
 
 def _has_just_left(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -218,7 +219,7 @@ def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport])
     flawed = {m: _flaws(view, pool[m]) for m in eligible}
     reports = {m: seen.report for m, seen in view.members.items()}
     failed = {m: 0 if m == state.target else len(failures(state, reports, m)) for m in eligible}  # rule R17
-    chosen = min(eligible, key=lambda m: (*flawed[m], failed[m], *_preference(state, m)), default="")
+    chosen = min(eligible, key=lambda m: (*flawed[m], failed[m], *_preference(state, view, m)), default="")
     return chosen, [r for r in refusals.values() if r]
 
 
@@ -381,15 +382,17 @@ def _ineligible(
     return None
 
 
-def _preference(state: ClusterState, member: str) -> tuple[bool, bool, bool, tuple[bool, int, bool], str]:
+def _preference(state: ClusterState, view: ClusterView, member: str) -> tuple[object, ...]:
     """Sort key for candidates with equal data. The lowest key wins.
 
     The requested target wins. Next, avoid a member that is drained, or will be removed, rebuilt or made async. Next,
-    avoid the failed primary. Then zone and priority decide, and finally the name."""
+    avoid the failed primary. During an upgrade, the oldest series of MySQL is next: all others can follow it.
+    Then zone and priority decide, and finally the name."""
     return (
         member != state.target,
         state.is_to_go(member) or member in state.drains,
         member == state.previous_primary,
+        view.series(member),
         rank(state, member),
         member,
     )

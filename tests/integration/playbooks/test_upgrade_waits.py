@@ -16,6 +16,7 @@ STARTED = {
     "slow-package": "ActiveState=active",
     "tarball": "ActiveState=active",
 }
+STATUS = '{"primary": "another"}'
 SYSTEMCTL = """cd "$(dirname "$0")"
 case "$*" in
   *--value*) ;;
@@ -42,9 +43,10 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
         (directory / name / "calls").touch()
     (directory / "library").mkdir()
     (directory / "library" / "manager").write_text(PACKAGE_MANAGER)
+    script(directory / "raftctl", f"mkdir {directory}/asked && echo WARNING-lag && exit 1; echo '{STATUS}'")
     hosts = {name: {"ansible_package_use": "manager"} for name in STARTED}
     variables = {
-        "raftctl_command": ["sh", "-c", f"mkdir {directory}/asked && echo WARNING-lag && exit 1; echo OK"],
+        "raftctl_command": [str(directory / "raftctl")],
         "mysql_packages": ["mysql-server"],
         "mysql_package_state": "latest",
         "mysql_unit": "test.service",
@@ -54,7 +56,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
         "package_seconds": "{{ 2 if inventory_hostname == 'slow-package' else 3600 }}",
     }
     facts = {"setup": {"gather_subset": ["!all", "!min", "env"]}}
-    return directory, play(directory, hosts, [facts, {"set_fact": variables}, "upgrade_member.yml"])
+    return directory, play(directory, hosts, [facts, {"set_fact": variables}, "find_upgrade.yml", "upgrade_member.yml"])
 
 
 def failure(said: str, host: str) -> str:

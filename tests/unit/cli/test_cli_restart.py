@@ -19,6 +19,7 @@ from raftctl.client.cluster import Cluster
 from raftctl.client.selection import Via
 from raftctl.cluster.state import Drain
 from raftctl.errors import HostError, RaftctlError, RefusedError
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.operations import restart as operation
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 from tests.support.builders.fake_controllers import FakeCluster
@@ -36,6 +37,7 @@ class Model:
         self.drains: dict[str, Drain] = {}
         self.mysqlds: dict[str, dict[str, Any]] = {}  # what differs from a healthy member's row
         self.warnings: dict[str, str] = {}
+        self.installed: ServerVersion | None = None
         self._inventory = inventory
         self._issues: dict[Issue, float] = {}
 
@@ -67,7 +69,9 @@ class Model:
             self.after.get(f"check {host.name}", lambda: None)()
             return self.warnings.get(host.name)
 
-        return SimpleNamespace(check=check, restart=lambda **_: self.step(f"restart {host.name}"))
+        return SimpleNamespace(
+            check=check, installed=lambda: self.installed, restart=lambda **_: self.step(f"restart {host.name}")
+        )
 
     def run(self, *arguments: str) -> str:
         done = CliRunner().invoke(app, ["-i", str(self._inventory), "restart", *arguments], catch_exceptions=False)
@@ -179,6 +183,32 @@ def test_no_switchover_to_a_member_that_its_restart_has_upgraded_to_a_later_seri
     else:
         assert model.fails("--yes").reason == "older-replica"
     assert ("switchover" in model.steps) == switches_over
+
+
+@pytest.mark.parametrize(
+    ("installed", "names", "reason"),
+    [
+        ("8.4.2", ["db1"], ""),
+        ("8.0.40", ["db1"], "last-old-member"),
+        ("", ["db1"], "last-old-member"),
+        ("8.4.2", [], "older-replica"),
+    ],
+)
+def test_the_last_old_member_leaves_its_group_only_if_it_can_return(model, monkeypatch, installed, names, reason):
+    def refuse(*_):
+        raise RefusedError("the others are newer", reason="last-old-member")
+
+    monkeypatch.setattr(Cluster, "post", refuse)
+    model.mysqlds = {"db1": {"version": "8.0.40"}, "db2": {"version": "8.4.2"}, "db3": {"version": "8.4.2"}}
+    model.installed = ServerVersion.parse(installed) if installed else None
+    model.after["restart db1"] = lambda: setattr(model, "primary", "db3")
+    if reason:
+        assert (model.fails("--yes", *names).reason, model.steps) == (reason, [])
+    else:
+        assert (json.loads(model.run("--yes", *names, "-o", "json"))["primary"], model.steps) == (
+            "db3",
+            ["restart db1"],
+        )
 
 
 def test_what_the_check_of_a_host_finds_is_in_the_plan(model):
