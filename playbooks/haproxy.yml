@@ -21,11 +21,13 @@
     haproxy_authority: "{{ generated.authority.source }}"
     runs_script: "{{ about.stdout | default('') is search('(?s)^HAProxy version (2[.][6-9]|[3-9]).*[+]LUA') }}"
   tasks:
+    - name: Find Python
+      ansible.builtin.import_tasks: tasks/find_python.yml
+
     - name: Install the package
-      ansible.builtin.package:
-        name: "{{ haproxy_package }}"
-        state: present
-      timeout: "{{ package_seconds }}"
+      ansible.builtin.import_tasks: tasks/packages.yml
+      vars:
+        package_names: "{{ haproxy_package }}"
       when: haproxy_package | length > 0
 
     - name: Ask HAProxy what it can do

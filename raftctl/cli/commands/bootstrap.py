@@ -6,7 +6,7 @@ import contextlib
 import signal
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -25,6 +25,11 @@ if TYPE_CHECKING:
     from raftctl.inventory.model import ClusterInventory
 
 _TEXT_WIDTH_MIN = 22
+
+UpgradeTo = Annotated[
+    str | None,
+    typer.Option(metavar="VERSION", help="Check only what stands in the way of this version of MySQL, such as 8.4."),
+]
 
 
 @with_options
@@ -106,7 +111,7 @@ def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> 
 
 
 @with_options
-def doctor(options: Options) -> None:
+def doctor(options: Options, upgrade_to: UpgradeTo = None) -> None:
     """Check hosts and MySQL servers, and suggest fixes.
 
     Runs the checks of `raftctl bootstrap`, also on a running cluster. Changes nothing.
@@ -117,9 +122,13 @@ def doctor(options: Options) -> None:
     from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
     from raftctl.bootstrap.run import examine
     from raftctl.client.lookup import managed_cluster
+    from raftctl.operations.mysql_upgrade import examine_upgrade
 
     cluster = managed_cluster(options)
-    findings = examine(cluster, timeout=options.timeout or GATHER_SECONDS)
+    if upgrade_to is None:
+        findings = examine(cluster, timeout=options.timeout or GATHER_SECONDS)
+    else:
+        findings = examine_upgrade(cluster, upgrade_to)
     if options.output is Output.TABLE:
         _show(findings)
         say_where(" ".join(finding.fix for finding in findings))
