@@ -12,6 +12,7 @@ import msgspec
 
 from raftctl.bootstrap.checks.startup import read_startup, replace_file
 from raftctl.bootstrap.install.mysqld_options import OWN_PART, is_own, same, without_include
+from raftctl.bootstrap.install.system import remove_runtime
 from raftctl.bootstrap.server_change import ServerChange, connected, switch_plugins_and_logins
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import HostPlan, start_units, stop_units, uninstall
@@ -94,7 +95,9 @@ def put_back(
             replication_back()  # the failed step may have left semi-sync off, and the receivers stopped
         each(ServerChange.reopen, servers)
     each(ServerChange.tidy_up, servers)
-    return [*(problems or ["bootstrap has put back what it had changed"]), *map(_state, servers)]
+    states = [*map(_state, servers)]
+    each(lambda plan: remove_runtime(plan.host, plan.system), [plan for plan in hosts if plan.host.name not in left])
+    return [*(problems or ["bootstrap has put back what it had changed"]), *states]
 
 
 def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:

@@ -9,9 +9,12 @@ from typing import Final, NamedTuple, Protocol
 RUNTIME_DIRECTORY: Final = "/opt/raftctl"
 PACKAGE_DIRECTORY: Final = "/usr/lib/raftctl"
 BUNDLE_PYTHON: Final = "python/bin/python3"
-# Words for a shell: the Python of the installed release, and that of the host's package.
+# Arguments for `find -H DIRECTORY`: it prints the directory if another user can put a program there.
+OPEN_TO_OTHERS: Final = '-maxdepth 0 ! -uid 0 ! -uid "$(id -u)" -o -perm -002 -o -perm -020 ! -gid "$(id -g)"'
+# Words for a shell: the Python of the installed release, and that of the host's package. A relative path means none.
 BUNDLED_PYTHONS: Final = (
-    f'"$(dirname "$(readlink -m {RUNTIME_DIRECTORY}/raftctl)")/{BUNDLE_PYTHON}" {PACKAGE_DIRECTORY}/{BUNDLE_PYTHON}'
+    f'"$([ -n "$(find -H {RUNTIME_DIRECTORY} {OPEN_TO_OTHERS} 2>&1)" ] && echo . '
+    f'|| dirname "$(readlink -m {RUNTIME_DIRECTORY}/raftctl)")/{BUNDLE_PYTHON}" {PACKAGE_DIRECTORY}/{BUNDLE_PYTHON}'
 )
 
 # RHEL 8 may have no python3, but only python3.11, or only the Python of its own tools.

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap.credentials import cluster_ca
+from raftctl.bootstrap.credentials import cluster_ca, recovery
 from raftctl.bootstrap.credentials.files import read_pair
 from raftctl.client.api import ApiClient
 from raftctl.client.cluster import Cluster, requester
@@ -175,7 +175,10 @@ class Granting:
 
 def _signing_authority(directory: Path) -> cluster_ca.KeyPair:
     if is_unfinished(directory):
-        hint = "finish it first, with `raftctl rotate certificates`"
+        is_recovery = (directory / recovery.FILE).exists()
+        hint = "finish it first, with " + (
+            "`raftctl access recover`" if is_recovery else "`raftctl rotate certificates`"
+        )
         raise RefusedError("the cluster's CA is being replaced", reason=Rejection.CHANGE_UNDER_WAY, hint=hint)
     authority = read_pair(directory, "ca")
     if authority is None or not cluster_ca.fits(authority):

@@ -69,8 +69,8 @@ class AccessRecovery:
             time.sleep(_PAUSE_SECONDS)
             self._found = survey(cluster, {})
         names = list(cluster.members())
-        if mark and mark.is_waiting and not any(self._is_behind(name) for name in mark.left if name in names):
-            mark = None  # those hosts were removed or repaired, so this is a new loss
+        if mark and mark.is_over(names, absent=names - self._found.inside.keys(), differing=self._differing()):
+            mark = None
         self.is_new = mark is None
         self.began = mark.began if mark else f"{self._now:%Y-%m-%d %H:%M} UTC"
         self.left = {name: _unfinished(name) for name in names if mark is None or name in mark.left}
@@ -111,9 +111,8 @@ class AccessRecovery:
 
     # --- preparing -------------------------------------------------------------------------------------
 
-    def _is_behind(self, name: str) -> bool:
-        one = self._found.inside.get(name)
-        return one is None or one.secrets not in (None, self._secrets())
+    def _differing(self) -> list[str]:
+        return [name for name, one in self._found.inside.items() if one.secrets not in (None, self._secrets())]
 
     def _secrets_in_use(self) -> Secrets:
         """In an interrupted rotation, the primary's passwords work on every host."""

@@ -108,7 +108,8 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
     if found.platform is not None and (problem := system.unsuitable(host, found.platform)):
         yield failure(host.name, "platform", problem, "docs/start/install.md lists what hosts need")
     elif found.runtime_error:
-        yield failure(host.name, "platform", found.runtime_error, found.runtime_hint or "run the same command again")
+        report = failure if repairs or found.config is None else warning  # a running member needs no new runtime
+        yield report(host.name, "platform", found.runtime_error, found.runtime_hint or "run the same command again")
     elif found.platform is not None and found.platform.damage:
         what = f"the installed raftctl does not start: {found.platform.damage}"
         yield warning(host.name, "platform", what, "`raftctl bootstrap` installs it again")

@@ -24,20 +24,26 @@ FILE: Final = "recovery.json"
 _OWN: Final = (FILE, "ca.*", "ca-next.*", "client.*", "secrets.json", files.NEXT_SECRETS, "servers.json", "ports.json")
 
 
-class Mark(msgspec.Struct, frozen=True):
+class RecoveryMark(msgspec.Struct, frozen=True):
     """`left`: the hosts that may still accept the old directory. `is_waiting`: the last run reached none of them."""
 
     began: str
     left: tuple[str, ...]
     is_waiting: bool = False
 
+    def is_over(self, members: Collection[str], *, absent: Collection[str], differing: Collection[str]) -> bool:
+        """Whether that recovery has ended, so that a run is for a new loss. `differing`: hosts with other passwords."""
+        left = set(self.left) & set(members)
+        is_old_copy = not left.issuperset(differing)
+        return not left or is_old_copy or (self.is_waiting and left.isdisjoint({*absent, *differing}))
 
-def load(directory: Path, cluster_id: str, issuers: bytes) -> Mark | None:
+
+def load(directory: Path, cluster_id: str, issuers: bytes) -> RecoveryMark | None:
     """Return the mark of a recovery that can go on. `issuers`: the CAs of the hosts' certificates.
 
     None if the directory is damaged, or if a CA was made elsewhere since: to go on would revive a void one."""
     try:
-        mark = msgspec.json.decode((directory / FILE).read_bytes(), type=Mark)
+        mark = msgspec.json.decode((directory / FILE).read_bytes(), type=RecoveryMark)
         authority, client = files.read_pair(directory, "ca"), files.read_pair(directory, "client")
         if not (authority and client and cluster_ca.fits(authority) and cluster_ca.fits(client)):
             return None
@@ -52,7 +58,7 @@ def load(directory: Path, cluster_id: str, issuers: bytes) -> Mark | None:
 def save(directory: Path, began: str, left: Collection[str], *, is_waiting: bool = False) -> None:
     """Write the mark, or remove it if no host is left. Raises HostError."""
     if left:
-        files.save(directory, {FILE: msgspec.json.encode(Mark(began, tuple(sorted(left)), is_waiting))})
+        files.save(directory, {FILE: msgspec.json.encode(RecoveryMark(began, tuple(sorted(left)), is_waiting))})
     else:
         (directory / FILE).unlink(missing_ok=True)
 

@@ -22,7 +22,7 @@ from raftctl.bootstrap.install import wheels
 from raftctl.bootstrap.install.wheels import TargetPython
 from raftctl.errors import HostError
 from raftctl.hosts import bundle, scratch
-from raftctl.hosts.base import BUNDLE_PYTHON, RUNTIME_DIRECTORY, Host, python_command
+from raftctl.hosts.base import BUNDLE_PYTHON, OPEN_TO_OTHERS, RUNTIME_DIRECTORY, Host, python_command
 from raftctl.hosts.bundle import Bundle
 
 Target = TargetPython | Bundle
@@ -97,6 +97,14 @@ def release(target: Target) -> str:
     return target.release if isinstance(target, Bundle) else f"{raftctl.__version__}-{_digest(target)}"
 
 
+def require_closed(machine: Host, directory: str = DIRECTORY) -> None:
+    """Raise HostError if another user could have put a program into `directory`: root would run it."""
+    script = f'[ ! -e "$1" ] || find -H "$1" {OPEN_TO_OTHERS}'
+    if directory.encode() in machine.run(["sh", "-c", script, "sh", directory], timeout=_CALL_SECONDS).stdout:
+        hint = "check what is in it; then give it to root, with mode 755"
+        raise HostError(f"{machine.name}: other users can write to {directory}", hint=hint)
+
+
 def start_error(machine: Host, target: Target, path: str) -> str:
     """Start the release in the host's directory `path`. Return why that fails, "" if it works. Raises HostError."""
     python = f"{path}/{BUNDLE_PYTHON}" if isinstance(target, Bundle) else target.program
@@ -131,11 +139,15 @@ def install(machine: Host, target: Target, *, directory: str = DIRECTORY) -> Non
 
     The release before it stays, and so does each one that a process runs from. The others are deleted."""
     staged = prepare(machine, target, directory=directory)
+    machine.run(["sh", "-c", 'umask 022; mkdir -p "$1"', "sh", directory], timeout=_CALL_SECONDS)
+    require_closed(machine, directory)
     link = machine.run(["readlink", f"{directory}/raftctl"], timeout=_CALL_SECONDS, check=False).stdout
     compiler = "" if isinstance(target, Bundle) else target.program
     machine.run(["sh", "-c", _INSTALL, "sh", directory, release(target), compiler, staged], timeout=INSTALL_SECONDS)
+    before = Path(link.decode(errors="replace")).parent.name
+    if before == release(target):  # a repair, which does not know the release before
+        return
     with contextlib.suppress(HostError):  # the next upgrade tries again
-        before = Path(link.decode(errors="replace")).parent.name
         machine.run(python_command(machine.python, _PRUNE, directory, before), timeout=_CALL_SECONDS)
 
 

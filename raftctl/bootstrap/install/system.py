@@ -174,6 +174,7 @@ def read_platform(machine: Host, host: InventoryHost) -> Platform:
 
 def try_runtime(machine: Host, platform: Platform) -> Platform:
     """Start on the host what bootstrap would install. Return `platform` with its `damage`. Raises HostError."""
+    runtime.require_closed(machine)
     target, damage = platform.target, ""
     if platform.release == runtime.release(target):
         damage = runtime.start_error(machine, target, f"{runtime.DIRECTORY}/{platform.release}")
@@ -188,6 +189,7 @@ def recent_python(machine: Host, host: InventoryHost) -> str:
     platform = read_platform(machine, host)
     if platform.python >= runtime.PYTHON_MIN:
         return platform.program
+    runtime.require_closed(machine)
     for one in reversed(platform.usable_bundles):
         python = f"{one.path}/{BUNDLE_PYTHON}"
         if machine.run([python, "-I", "-c", ""], timeout=CALL_SECONDS, check=False).status == 0:
@@ -264,14 +266,19 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
 
 
 def remove(host: InventoryHost, plan: SystemPlan) -> None:
-    """Undo `apply` on a host whose units of raftctl are stopped. Raises HostError."""
+    """Undo `apply`, except for the runtime, on a host whose units of raftctl are stopped. Raises HostError."""
     machine = reach(host)
     if plan.enable:
         machine.run(["systemctl", "disable", *plan.enable], timeout=CALL_SECONDS, check=False)  # may not exist yet
     if plan.files:
         machine.run(["rm", "-f", *(file.path for file in plan.files)], timeout=CALL_SECONDS)
         machine.run(["systemctl", "daemon-reload"], timeout=CALL_SECONDS)
+
+
+def remove_runtime(host: InventoryHost, plan: SystemPlan) -> None:
+    """The last step of an undo: until then, scripts may need the runtime's Python. Raises HostError."""
     if plan.is_first:
+        machine = reach(host)
         link = ["find", runtime.COMMAND, "-lname", runtime.PROGRAM, "-delete"]
         machine.run(link, timeout=CALL_SECONDS, check=False)
         runtime.remove(machine)

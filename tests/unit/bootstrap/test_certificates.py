@@ -10,7 +10,7 @@ import pytest
 
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import (
-    OPERATOR,
+    ADMINISTRATOR,
     KeyPair,
     create_authority,
     is_accepted,
@@ -18,6 +18,7 @@ from raftctl.bootstrap.credentials.cluster_ca import (
     issue_node,
     issue_operator,
 )
+from raftctl.bootstrap.credentials.recovery import RecoveryMark
 from raftctl.errors import UsageError
 
 NOW = dt.datetime.now(dt.UTC)
@@ -75,7 +76,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext, *, to: str) -> tup
 @pytest.mark.parametrize("member", ["db1", "db_1.example.com", "192.0.2.7", "2001:db8::7", "x" * 63])
 def test_a_client_can_verify_a_members_name(files: Files, member: str) -> None:
     operator = files.client(issue_operator(files.authority, now=NOW))
-    assert handshake(files.server(member), operator, to=member) == (OPERATOR, member)
+    assert handshake(files.server(member), operator, to=member) == (ADMINISTRATOR, member)
 
 
 def test_a_client_can_verify_a_members_address(files: Files) -> None:
@@ -97,7 +98,7 @@ def test_the_operators_certificate_is_not_valid_for_a_server(files: Files) -> No
     files.write("fake", pair)
     server = tls.server_context(*files.paths("fake"), files.directory / "ca.crt")
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(server, files.client(None), to=OPERATOR.split()[0])
+        handshake(server, files.client(None), to=ADMINISTRATOR.split()[0])
 
 
 def test_both_sides_refuse_the_certificates_of_another_cluster(files: Files, tmp_path: Path) -> None:
@@ -173,3 +174,13 @@ def test_missing_and_broken_files_are_usage_errors(files: Files, tmp_path: Path)
         tls.client_context(broken)
     with pytest.raises(UsageError, match=f"cannot load the certificate {broken}"):
         tls.server_context(broken, broken, files.directory / "ca.crt")
+
+
+@pytest.mark.parametrize("is_waiting", [False, True])
+def test_the_mark_of_an_earlier_recovery_does_not_keep_a_stolen_directory_valid(is_waiting):
+    mark, members = RecoveryMark("", ("db3",), is_waiting), ("db1", "db2", "db3")
+    assert not mark.is_over(members, absent=["db3"], differing=[])
+    assert not mark.is_over(members, absent=[], differing=["db3"])
+    assert mark.is_over(members[:2], absent=[], differing=[])
+    assert mark.is_over(members, absent=[], differing=members)
+    assert mark.is_over(members, absent=[], differing=[]) == is_waiting

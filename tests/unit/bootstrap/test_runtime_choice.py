@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib.metadata
 import secrets
 import subprocess
@@ -16,7 +17,7 @@ from raftctl.bootstrap.install.system import Platform
 from raftctl.bootstrap.install.wheels import TargetPython
 from raftctl.errors import HostError
 from raftctl.hosts import bundle, scratch
-from raftctl.hosts.base import BUNDLE_PYTHON, PACKAGE_DIRECTORY
+from raftctl.hosts.base import BUNDLE_PYTHON, BUNDLED_PYTHONS, PACKAGE_DIRECTORY
 from raftctl.hosts.bundle import Bundle
 from raftctl.hosts.local import LocalHost
 
@@ -130,3 +131,12 @@ def test_undo_leaves_the_python_that_was_sent_until_the_command_ends(opt, existe
     assert len(list(opt.parent.rglob(f"{scratch.PREFIX}*/{name}/{BUNDLE_PYTHON}"))) == 1
     scratch.remove_all()
     assert (opt.exists(), list(opt.glob("*"))) == (existed, [])
+
+
+@pytest.mark.parametrize(("mode", "is_closed"), [(0o755, True), (0o757, False), (0o1777, False)])
+def test_root_runs_nothing_from_a_directory_to_which_others_can_write(tmp_path, mode, is_closed):
+    tmp_path.chmod(mode)
+    words = BUNDLED_PYTHONS.replace(runtime.DIRECTORY, str(tmp_path))
+    assert HOST.run(["sh", "-c", f"echo {words}"], timeout=10).stdout.startswith(bytes(tmp_path)) == is_closed
+    with contextlib.nullcontext() if is_closed else pytest.raises(HostError):
+        runtime.require_closed(HOST, str(tmp_path))

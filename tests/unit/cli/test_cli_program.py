@@ -32,6 +32,7 @@ READING = {
     "explain",
     "doctor",
     "playbooks",
+    "access list",
     "backup list",
     "backup find",
     "config show",

@@ -6,8 +6,9 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
+from raftctl.cluster.access import CREDENTIALS_MAX
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.state import ClusterState, MemberRole, Phase, ServerCertificate, Settings
+from raftctl.cluster.state import AccessRole, ClusterState, Credential, MemberRole, Phase, ServerCertificate, Settings
 from tests.support.builders.apply_builders import (
     FAILOVER,
     PROMOTING,
@@ -25,7 +26,20 @@ BIG = a_change(Phase.FAILOVER, data=5)
 FIVE = ("db1", "db2", "db3", "db4", "db5")
 
 OTHER = Settings(failover_cooldown=1.0)
+VIEWERS = [Credential(f"v{i}", f"{i:032x}", AccessRole.VIEWER, 2 * 10**12, "01") for i in range(CREDENTIALS_MAX + 1)]
+FULL = msgspec.structs.replace(STEADY, cluster_version=4, credentials={one.name: one for one in VIEWERS[1:]})
 REJECTIONS = {
+    "a credential too many": (Rejection.TOO_MANY_CREDENTIALS, FULL, c.GrantAccess(credential=VIEWERS[0])),
+    "a second credential with one name": (
+        Rejection.ALREADY_GRANTED,
+        FULL,
+        c.GrantAccess(credential=msgspec.structs.replace(VIEWERS[0], name="v1")),
+    ),
+    "a credential without a name": (
+        Rejection.INVALID_CREDENTIAL,
+        FULL,
+        c.GrantAccess(credential=msgspec.structs.replace(VIEWERS[0], name="")),
+    ),
     "settings that do not replace the current ones": (
         Rejection.STALE,
         STEADY,

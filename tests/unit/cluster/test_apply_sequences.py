@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply, assert_invariants
-from raftctl.cluster.state import ClusterState, Engine, MemberRole, ServerCertificate, Settings
+from raftctl.cluster.state import AccessRole, ClusterState, Credential, Engine, MemberRole, ServerCertificate, Settings
 from raftctl.cluster.timers import with_times
 from tests.support.builders.apply_builders import a_forced_membership
 from tests.support.builders.planner_builders import a_member, an_init, applied, gtids
@@ -81,6 +81,12 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             return c.BeginRebuild(based_on=based_on, member=name, server_uuid="u")
         case c.LearnCertificate:
             return c.LearnCertificate(member=name, certificate=ServerCertificate(draw(st.binary(max_size=1))))
+        case c.GrantAccess:
+            return c.GrantAccess(
+                credential=Credential(name, name[-1] * 32, draw(st.sampled_from(AccessRole)), 10, "01")
+            )
+        case c.RevokeAccess:
+            return c.RevokeAccess(name=name)
         case c.RaiseVersion:
             return c.RaiseVersion(version=draw(st.integers(1, 4)), program="9.0.0")
         case c.AdvanceTimers:
