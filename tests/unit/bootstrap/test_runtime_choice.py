@@ -140,3 +140,9 @@ def test_root_runs_nothing_from_a_directory_to_which_others_can_write(tmp_path, 
     assert HOST.run(["sh", "-c", f"echo {words}"], timeout=10).stdout.startswith(bytes(tmp_path)) == is_closed
     with contextlib.nullcontext() if is_closed else pytest.raises(HostError):
         runtime.require_closed(HOST, str(tmp_path))
+
+
+def test_a_repair_keeps_the_release_before(opt):
+    before, current = install(opt), install(opt)
+    runtime.install(HOST, Bundle(current, "x86_64", "2.17", str(opt / current)), directory=str(opt))
+    assert names(opt) == {before, current, "raftctl"}
