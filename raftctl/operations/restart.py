@@ -13,8 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap.checks.script import run_python
-from raftctl.bootstrap.checks.startup import _ASK, read_startup, startup_error
+from raftctl.bootstrap.checks.startup import installed_version, read_startup, startup_error
 from raftctl.bootstrap.server_change import while_starting
 from raftctl.client.api import CallError
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster
@@ -275,8 +274,7 @@ class Mysqld:
     def installed(self) -> ServerVersion | None:
         """Return the version with which the running mysqld would start again, None if it cannot be found."""
         try:
-            said = run_python(reach(self._host), _ASK, [self._host.mysql_socket, "--version"], str)
-            return ServerVersion.parse(said.partition(" Ver ")[2])
+            return installed_version(reach(self._host), self._host.mysql_socket)
         except (HostError, MySQLError):
             return None
 

@@ -10,6 +10,7 @@ import msgspec
 
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.hosts.base import Host, python_command
+from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import Option, option, read_options, server_groups
 
 # The process is the one that listens at the socket. Without CAP_SYS_PTRACE, root sees only its command line and ids.
@@ -206,6 +207,11 @@ def printed_options(machine: Host, socket: str) -> list[Option]:
     """Ask mysqld's own program which options it would get from its files now. Raises HostError."""
     said = run_python(machine, _ASK, [socket, "--print-defaults"], str).partition("following arguments:")[2]
     return [_argument(word.strip()) for word in f" {said.strip()}".split(" --")[1:]]
+
+
+def installed_version(machine: Host, socket: str) -> ServerVersion:
+    """Return the version with which the running mysqld would start again. Raises HostError or MySQLError."""
+    return ServerVersion.parse(run_python(machine, _ASK, [socket, "--version"], str).partition(" Ver ")[2])
 
 
 def startup_error(machine: Host, socket: str, variables: Mapping[str, str]) -> str | None:
