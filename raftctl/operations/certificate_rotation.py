@@ -82,7 +82,7 @@ class CertificateRotation:
         authority = self._read("ca")
         for host in self._cluster.hosts:
             yield Step(partial(self._give_certificate, host, authority), f"{host.name}: writing a new certificate")
-        self._write("client", cluster_ca.issue_operator(authority, now=self._now))
+        self._write("client", cluster_ca.issue_administrator(authority, now=self._now))
 
     def replace_authority(self) -> Iterator[Step]:
         if (self._directory / f"{_NEXT}.crt").exists() or not is_unfinished(self._directory):
@@ -122,7 +122,7 @@ class CertificateRotation:
             yield Step(partial(self.give_authorities, host, both), f"{host.name}: trusting the new authority too")
         save = partial(self._write, "ca", new._replace(certificate=both))
         yield Step(save, f"saving the new authority in {self._directory}")
-        self._write("client", cluster_ca.issue_operator(new, now=self._now))
+        self._write("client", cluster_ca.issue_administrator(new, now=self._now))
         for kind in ("crt", "chain", "key"):
             (self._directory / f"{_NEXT}.{kind}").unlink(missing_ok=True)
 
@@ -154,7 +154,7 @@ class CertificateRotation:
         if client is not None and cluster_ca.fits(client):
             return
         begun = own_files.read_pair(self._directory, _NEXT)
-        self._write("client", cluster_ca.issue_operator(begun or self._read("ca"), now=self._now))
+        self._write("client", cluster_ca.issue_administrator(begun or self._read("ca"), now=self._now))
 
     def _api(self) -> ApiClient:
         """Return a client with the certificates that are in the directory now."""

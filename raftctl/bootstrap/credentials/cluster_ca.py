@@ -68,7 +68,7 @@ def issue_node(authority: KeyPair, member: str, address: str, *, now: dt.datetim
     return pair._replace(certificate=pair.certificate + authority.chain)
 
 
-def issue_operator(authority: KeyPair, *, now: dt.datetime) -> KeyPair:
+def issue_administrator(authority: KeyPair, *, now: dt.datetime) -> KeyPair:
     """Create the administrator's certificate."""
     return _issue(authority, Subject(ADMINISTRATOR), x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), now=now)
 

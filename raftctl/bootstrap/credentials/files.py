@@ -22,7 +22,7 @@ from raftctl.bootstrap.credentials.cluster_ca import (
     create_authority,
     days_left,
     is_current,
-    issue_operator,
+    issue_administrator,
     valid_from,
 )
 from raftctl.errors import UsageError
@@ -57,7 +57,7 @@ def prepare(directory: Path, cluster: str, *, now: dt.datetime) -> tuple[Credent
         new |= files_of("ca", authority)
     client = read_pair(directory, "client")
     if client is None or not is_current(client, authority.certificate, now=now):
-        new |= files_of("client", issue_operator(authority, now=now))
+        new |= files_of("client", issue_administrator(authority, now=now))
     path = directory / "secrets.json"
     if path.exists():
         secrets = load_secrets(path)

@@ -83,7 +83,7 @@ def create(cluster: ClusterInventory, issuers: bytes, secrets: Secrets, now: dt.
     """Write a new directory without its mark, for hosts that have these CAs and `secrets`. Raises HostError."""
     authority = cluster_ca.create_authority(cluster.name, now=now)
     both = authority._replace(certificate=cluster_ca.bundle(authority.certificate, issuers))
-    new = files.files_of("ca", both) | files.files_of("client", cluster_ca.issue_operator(authority, now=now))
+    new = files.files_of("ca", both) | files.files_of("client", cluster_ca.issue_administrator(authority, now=now))
     new["secrets.json"] = dump_secrets(secrets)
     new[files.NEXT_SECRETS] = dump_secrets(msgspec.structs.replace(secrets, mysql_key=files.new_key()))
     files.save(cluster.credentials, new)

@@ -60,7 +60,7 @@ def let_them_end(sandbox: Sandbox, authority: cluster_ca.KeyPair) -> None:
     """Replace all certificates by expired ones, and all connections by new ones."""
     cluster, then = cluster_of(sandbox), dt.datetime.now(dt.UTC) - NODE_LIFE - DAY
     replace(cluster.credentials / "ca.crt", cluster.credentials / "ca.key", authority)
-    operators = cluster_ca.issue_operator(authority, now=then)
+    operators = cluster_ca.issue_administrator(authority, now=then)
     replace(cluster.credentials / "client.crt", cluster.credentials / "client.key", operators)
     for host in cluster.hosts:
         layout = HostLayout(host.directory)

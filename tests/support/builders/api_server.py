@@ -13,7 +13,7 @@ from aiohttp.client import _RequestContextManager
 from aiohttp.test_utils import TestServer
 
 from raftctl import tls
-from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node, issue_operator
+from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_administrator, issue_node
 from raftctl.controller.api.routes import Api
 from raftctl.controller.node import Node
 from raftctl.member_files.config import Secrets
@@ -22,7 +22,7 @@ from tests.support.builders.bootstrap_builders import configuration
 
 NOW = dt.datetime.now(dt.UTC)
 AUTHORITY = create_authority("orders", now=NOW)
-OPERATOR = issue_operator(AUTHORITY, now=NOW)
+OPERATOR = issue_administrator(AUTHORITY, now=NOW)
 
 Ask = Callable[..., _RequestContextManager]
 """`ask("GET", "/v1/status")`, with aiohttp's keyword arguments."""

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from raftctl import tls
-from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node, issue_operator
+from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_administrator, issue_node
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.facts import MemberFacts
 from tests.support.builders.member_facts import replace
@@ -40,7 +40,7 @@ def make_credentials() -> Credentials:
     authority = create_authority("orders", now=now)
     names = ("db1", "db2", "db3", "db4", "db5", "w1")
     nodes = {name: issue_node(authority, name, "127.0.0.1", now=now) for name in names}
-    return Credentials(authority, issue_operator(authority, now=now), nodes)
+    return Credentials(authority, issue_administrator(authority, now=now), nodes)
 
 
 class _Server(http.server.ThreadingHTTPServer):

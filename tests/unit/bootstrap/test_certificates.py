@@ -15,8 +15,8 @@ from raftctl.bootstrap.credentials.cluster_ca import (
     create_authority,
     is_accepted,
     is_current,
+    issue_administrator,
     issue_node,
-    issue_operator,
 )
 from raftctl.bootstrap.credentials.recovery import RecoveryMark
 from raftctl.errors import UsageError
@@ -75,7 +75,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext, *, to: str) -> tup
 
 @pytest.mark.parametrize("member", ["db1", "db_1.example.com", "192.0.2.7", "2001:db8::7", "x" * 63])
 def test_a_client_can_verify_a_members_name(files: Files, member: str) -> None:
-    operator = files.client(issue_operator(files.authority, now=NOW))
+    operator = files.client(issue_administrator(files.authority, now=NOW))
     assert handshake(files.server(member), operator, to=member) == (ADMINISTRATOR, member)
 
 
@@ -94,7 +94,7 @@ def test_a_controller_can_be_a_client_of_another(files: Files) -> None:
 
 
 def test_the_operators_certificate_is_not_valid_for_a_server(files: Files) -> None:
-    pair = issue_operator(files.authority, now=NOW)
+    pair = issue_administrator(files.authority, now=NOW)
     files.write("fake", pair)
     server = tls.server_context(*files.paths("fake"), files.directory / "ca.crt")
     with pytest.raises(ssl.SSLCertVerificationError):
@@ -105,13 +105,13 @@ def test_both_sides_refuse_the_certificates_of_another_cluster(files: Files, tmp
     other = Files(tmp_path / "other")
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(other.server("db1"), files.client(None), to="db1")
-    stranger = issue_operator(other.authority, now=NOW)
+    stranger = issue_administrator(other.authority, now=NOW)
     with pytest.raises(ssl.SSLError):
         handshake(files.server("db1"), files.client(stranger), to="db1")
 
 
 def test_who_knows_only_an_earlier_authority_accepts_new_members_but_is_not_accepted(files: Files) -> None:
-    earlier, operator = files.client(None), files.client(issue_operator(files.authority, now=NOW))
+    earlier, operator = files.client(None), files.client(issue_administrator(files.authority, now=NOW))
     for _ in range(3):
         files.authority = create_authority("orders", now=NOW, previous=files.authority)
         files.write("ca", files.authority)
@@ -135,7 +135,7 @@ def test_a_valid_chain_does_not_hide_that_the_certificate_has_expired(files: Fil
 
 
 def test_an_expired_certificate_is_refused(files: Files) -> None:
-    old = issue_operator(files.authority, now=NOW - dt.timedelta(days=5000))
+    old = issue_administrator(files.authority, now=NOW - dt.timedelta(days=5000))
     with pytest.raises(ssl.SSLError):
         handshake(files.server("db1"), files.client(old), to="db1")
 
@@ -148,7 +148,7 @@ def test_a_certificate_is_current_until_its_name_address_key_or_authority_change
     assert not is_current(node, authority, now=NOW, member="db2", address="192.0.2.1")
     assert not is_current(node, authority, now=NOW + dt.timedelta(days=3500), member="db1", address="192.0.2.1")
     assert not is_current(node, create_authority("orders", now=NOW).certificate, now=NOW)
-    operator = issue_operator(files.authority, now=NOW)
+    operator = issue_administrator(files.authority, now=NOW)
     assert is_current(operator, authority, now=NOW)
     assert not is_current(operator, authority, now=NOW, member="db1")
     assert not is_current(KeyPair(node.certificate, operator.key), authority, now=NOW)
@@ -158,7 +158,7 @@ def test_a_certificate_is_current_until_its_name_address_key_or_authority_change
 def test_a_key_that_does_not_match_the_authority_is_refused(files: Files) -> None:
     mixed = KeyPair(files.authority.certificate, create_authority("orders", now=NOW).key)
     with pytest.raises(UsageError, match=r"ca\.key does not match ca\.crt"):
-        issue_operator(mixed, now=NOW)
+        issue_administrator(mixed, now=NOW)
 
 
 def test_a_key_pair_does_not_show_its_key(files: Files) -> None:

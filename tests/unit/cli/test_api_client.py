@@ -13,7 +13,7 @@ import time
 import pytest
 
 from raftctl import tls
-from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_node, issue_operator
+from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_administrator, issue_node
 from raftctl.client.api import ANSWER_BYTES_MAX, ApiClient, CallError, in_parallel, split_address
 from raftctl.cluster.state import Member
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
@@ -83,7 +83,7 @@ def test_certificate_of_another_member_is_refused(orders, client):
 def test_why_a_client_certificate_is_rejected(orders, tmp_path, days, signer, what):
     directory = orders.directory / ".raftctl" / "orders"
     now = dt.datetime.now(dt.UTC) + dt.timedelta(days=days)
-    pair = issue_operator(signer or orders.authority, now=now)
+    pair = issue_administrator(signer or orders.authority, now=now)
     (tmp_path / "crt").write_bytes(pair.certificate)
     (tmp_path / "key").write_bytes(pair.key)
     client = ApiClient(tls.client_context(directory / "ca.crt", tmp_path / "crt", tmp_path / "key"))

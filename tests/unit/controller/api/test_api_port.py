@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 
 from raftctl import tls
-from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_node, issue_operator
+from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_administrator, issue_node
 from raftctl.cluster.request_bodies import PauseRequest
 from raftctl.controller.api import api_port, routes
 from raftctl.controller.api.api_port import ApiPort, serving
@@ -164,7 +164,7 @@ async def test_new_certificates_refuse_no_running_request(port: Port) -> None:
     assert (await answer(busy))[0] == 200
     assert await answer(idle) == (0, b"")
     await renewing
-    reader, writer = await port.connect(issue_operator(new, now=NOW), new)
+    reader, writer = await port.connect(issue_administrator(new, now=NOW), new)
     writer.write(ASK)
     assert (await answer(reader))[0] == 200
     with pytest.raises(ssl.SSLError):

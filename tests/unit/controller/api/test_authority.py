@@ -14,9 +14,9 @@ import pytest
 from raftctl.bootstrap.credentials.cluster_ca import (
     KeyPair,
     create_authority,
+    issue_administrator,
     issue_credential,
     issue_node,
-    issue_operator,
 )
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import Record, RevokeAccess
@@ -57,7 +57,7 @@ CALLERS: dict[str, KeyPair | None] = {
     "witness": certificate("w1"),
     "removed": certificate("db3"),
     "elsewhere": issue_node(OTHER_AUTHORITY, "db1", "127.0.0.1", now=NOW, uid="db1uid"),
-    "administrator elsewhere": issue_operator(OTHER_AUTHORITY, now=NOW),
+    "administrator elsewhere": issue_administrator(OTHER_AUTHORITY, now=NOW),
     **{who: pair for who, (_, pair) in (GRANTED | REVOKED).items()},
     "never granted, with a member's name": issue_credential(AUTHORITY, "db1", "db1uid", now=NOW, until=NOW + 9 * HOUR),
     "expired certificate": issue_credential(AUTHORITY, "alice", ALICE.uid, now=NOW, until=NOW - HOUR),
