@@ -141,6 +141,10 @@ defaults raftctl-{name}
 
 listen {name}-primary
     bind {primary}
+    # After a start or reload, all servers count as up until their first check. A connection waits for that.
+    tcp-request inspect-delay {_milliseconds(proxy.interval_seconds + ANSWER_SECONDS)}
+    tcp-request content accept if {{ nbsrv({name}-primary) le 1 }}
+    tcp-request content accept if WAIT_END
     option httpchk GET /primary
 {checks}
 {servers}

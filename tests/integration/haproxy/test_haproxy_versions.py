@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import socket
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.integration.haproxy.test_following import heard, started
 from tests.support.builders.scripted_members import scripted_cluster
-from tests.support.programs.haproxy import SUITES, VERSIONS
+from tests.support.programs.haproxy import SUITES, VERSIONS, start_haproxy
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -54,3 +56,16 @@ def test_reads_stay_in_the_zone_while_a_replica_there_works(tmp_path: Path, vers
                     scene.let_ask(member)
                 assert {heard(scene.dial(reads=True)) for _ in range(6)} == {member.name for member in expected}
             assert heard(scene.dial()) == primary.name
+
+
+@pytest.mark.parametrize("version", SUITES)
+def test_no_writer_reaches_a_replica_before_its_first_health_check(tmp_path, version):
+    with scripted_cluster(tmp_path, dict.fromkeys(("db1", "db2", "db3"), "127.0.0.1")) as members:
+        for member in members:
+            member.is_old = True
+        members[0].say(primary="yes")
+        flags = ("--health-checks", "--interval", "3s")
+        with start_haproxy(tmp_path / "inventory.json", *flags, version=version) as proxy, ExitStack() as stack:
+            address = ("127.0.0.1", proxy.primary_port)
+            clients = [stack.enter_context(socket.create_connection(address, 30)) for _ in members]
+            assert [heard(client) for client in clients] == ["db1"] * 3
