@@ -357,12 +357,14 @@ def _open(inventory: ClusterInventory, via: Via) -> Cluster:
     )
 
 
-def status_of_all(options: Selection, *, requires_trust: bool = False) -> Callable[[], list[ClusterStatus]]:
+def status_of_all(
+    options: Selection, *, rejections: dict[str, UsageError] | None = None
+) -> Callable[[], list[ClusterStatus]]:
     """Return a function that fetches the status of the selected clusters, worst first.
 
     A cluster gets the status "quorum unknown" if it was never bootstrapped or its local files are invalid.
-    If only one cluster is selected, invalid files raise UsageError instead. With `requires_trust`, so does an
-    administrator's certificate that the controllers reject; otherwise the status shows what MySQL tells."""
+    If only one cluster is selected, invalid files raise UsageError instead. If the controllers reject the
+    administrator's certificate, the status shows what MySQL tells, and `rejections` gets the cluster's error."""
     found = known_clusters(options)
     tolerated = NoCertificatesError if len(found) == 1 else UsageError
     clusters = [open_if_possible(one, options, tolerated) for one in found]
@@ -370,11 +372,12 @@ def status_of_all(options: Selection, *, requires_trust: bool = False) -> Callab
     def ask(cluster: Cluster | ClusterStatus) -> ClusterStatus:
         if isinstance(cluster, ClusterStatus):
             return cluster
-        if len(clusters) > 1:
-            return cluster.overview(options.timeout)
-        now = cluster.status(options.timeout)
-        if requires_trust:
-            cluster.require_trust(now)
+        now = cluster.overview(options.timeout) if len(clusters) > 1 else cluster.status(options.timeout)
+        if rejections is not None:
+            try:
+                cluster.require_trust(now)
+            except CredentialError as error:
+                rejections[now.cluster] = error
         return now
 
     def ask_all() -> list[ClusterStatus]:

@@ -81,7 +81,7 @@ def check(
 
 def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list[CheckResult]:
     """Return the result for each cluster, the worst first. Raises UsageError."""
-    from raftctl.cli.views.nagios import Range, judge
+    from raftctl.cli.views.nagios import CheckResult, Level, Range, judge
     from raftctl.client.cluster import status_of_all
     from raftctl.client.credential import expiry_warning
     from raftctl.status.catalogue import Topic
@@ -89,10 +89,12 @@ def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list
     if topic not in list(Topic):
         raise UsageError(f"unknown topic {topic}: use {CHECKS}")
     limits = {"warning": Range.parse(warning), "critical": Range.parse(critical)}
-    clusters = status_of_all(options, requires_trust=True)()
+    rejections: dict[str, UsageError] = {}
+    clusters = status_of_all(options, rejections=rejections)()
     if len(clusters) == 1 and clusters[0].unasked:  # with several clusters, one error must not hide the other results
         raise UsageError(clusters[0].unasked)
-    found = [judge(status, Topic(topic), **limits) for status in clusters]
+    found = [judge(status, Topic(topic), **limits) for status in clusters if status.cluster not in rejections]
+    found += [CheckResult(Level.UNKNOWN, str(rejections[name]), (), name) for name in sorted(rejections)]
     if soon := expiry_warning():
         found = [dataclasses.replace(one, text=f"{one.text}; {soon}") for one in found]
-    return sorted(found, key=lambda verdict: -verdict.level)
+    return sorted(found, key=lambda verdict: (verdict.level is not Level.CRITICAL, -verdict.level))
