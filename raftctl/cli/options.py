@@ -175,7 +175,8 @@ def _require_role(command: str, given: dict[str, Any]) -> None:
     from raftctl.cluster.state import AccessRole
 
     names = {command, command.partition(" ")[0]}
-    if names & {"check", *WITHOUT_CREDENTIAL} or (grant := named_grant()) is None:  # `check` reports in its own way
+    # `check` reports a bad credential in its own way, and `access recover` replaces a lost one.
+    if names & {"check", "access recover", *WITHOUT_CREDENTIAL} or (grant := named_grant()) is None:
         return
     if names.isdisjoint(FOR_VIEWERS):
         what = " ".join([command, *(flag for name, flag in _ADMINISTRATORS_OPTIONS.items() if given.get(name))])

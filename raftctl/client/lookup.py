@@ -116,6 +116,15 @@ def managed_cluster(options: Selection) -> ClusterInventory:
     return found
 
 
+def cluster_to_recover(options: Selection) -> ClusterInventory:
+    """Like `managed_cluster`, but the directory that RAFTCTL_CREDENTIALS names may be lost."""
+    directory = named_directory()
+    if directory is None or any(os.path.lexists(directory / name) for name in (FILE, "ca.crt")):
+        return managed_cluster(options)
+    inventory = load_inventory(find_inventory(options.inventory, ignored=options.say_ignored))
+    return replace(inventory.cluster(options.cluster), named_credentials=directory)
+
+
 def require_administrator(cluster: ClusterInventory) -> None:
     """Raise UsageError with a member's certificate, and RefusedError with that of a viewer or an operator."""
     if isinstance(cluster, OwnCluster):

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap.credentials import cluster_ca, recovery
+from raftctl.bootstrap.credentials import cluster_ca
 from raftctl.bootstrap.credentials.files import read_pair
 from raftctl.client.api import ApiClient
 from raftctl.client.cluster import Cluster, requester
@@ -34,7 +34,7 @@ from raftctl.cluster.state import ACCESS_VERSION, FIRST_CLUSTER_VERSION, AccessR
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import from_stored, to_stored
 from raftctl.inventory.model import ClusterInventory
-from raftctl.operations.certificate_rotation import is_unfinished
+from raftctl.operations.certificate_rotation import is_unfinished, refuse_during_recovery
 from raftctl.operations.requests import DECISION_SECONDS
 from raftctl.status.model import ClusterStatus
 from raftctl.waiting import Deadline
@@ -175,10 +175,8 @@ class Granting:
 
 def _signing_authority(directory: Path) -> cluster_ca.KeyPair:
     if is_unfinished(directory):
-        is_recovery = (directory / recovery.FILE).exists()
-        hint = "finish it first, with " + (
-            "`raftctl access recover`" if is_recovery else "`raftctl rotate certificates`"
-        )
+        refuse_during_recovery(directory)
+        hint = "finish it first, with `raftctl rotate certificates`"
         raise RefusedError("the cluster's CA is being replaced", reason=Rejection.CHANGE_UNDER_WAY, hint=hint)
     authority = read_pair(directory, "ca")
     if authority is None or not cluster_ca.fits(authority):

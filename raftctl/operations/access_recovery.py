@@ -1,9 +1,9 @@
 """Make a new administrator's directory and void the old one, with root's login on a majority of the voters.
 
-    1  Write a directory that is in the middle of both rotations (`raftctl.bootstrap.credentials.recovery`).
+    1  Write a directory that is in the middle of a rotation of the CA (`raftctl.bootstrap.credentials.recovery`).
     2  Make the hosts trust the new CA, too. Now the directory works, and nobody has been cut off.
     3  Finish the rotation of the CA. This cuts off the hosts that do not take part, so writes must not need them.
-    4  Finish the rotation of the passwords, and end the sessions that may have used the old ones.
+    4  Rotate the passwords, and end the sessions that may have used the old ones.
 
 The old CA cannot sign the new one, so HAProxy needs the ca.crt of step 1 before step 3. The certificates come before
 the passwords: else a controller that is left out would keep asking the others to repair its account.
@@ -71,11 +71,14 @@ class AccessRecovery:
         names = list(cluster.members())
         if mark and mark.is_over(names, absent=names - self._found.inside.keys(), differing=self._differing()):
             mark = None
+        if mark and self._is_early_copy():
+            mark = None
         self.is_new = mark is None
         self.began = mark.began if mark else f"{self._now:%Y-%m-%d %H:%M} UTC"
-        self.left = {name: _unfinished(name) for name in names if mark is None or name in mark.left}
         self.replaces_authority = self.is_new or is_unfinished(self._directory)
-        self._replaces_passwords = self.is_new or (self._directory / files.NEXT_SECRETS).exists()
+        self._replaces_passwords = self.replaces_authority or (self._directory / files.NEXT_SECRETS).exists()
+        left = mark.left if mark and not self.replaces_authority else names  # a member may have been added
+        self.left = {name: _unfinished(name) for name in names if name in left}
         self.aside: Path | None = None
 
     def preparing(self) -> list[Step]:
@@ -83,7 +86,7 @@ class AccessRecovery:
         directory, found = self._directory, self._found
         if self.is_new:
             old = [f"set the old files of {directory} aside"] if recovery.old_files(directory) else []
-            plan = [*old, f"create a new certificate authority and new passwords in {directory}"]
+            plan = [*old, f"create a new certificate authority in {directory}"]
             first = Step(partial(self._create, self._secrets_in_use()), f"writing {directory}", plan=plan)
         else:
             plan = [f"continue the recovery of {self.began}: {directory} stays valid"]
@@ -113,6 +116,11 @@ class AccessRecovery:
 
     def _differing(self) -> list[str]:
         return [name for name, one in self._found.inside.items() if one.secrets not in (None, self._secrets())]
+
+    def _is_early_copy(self) -> bool:
+        """Whether the passwords were replaced from another copy of this directory, which has the same CA's key."""
+        in_use = [one.secrets for one in self._found.inside.values() if one.secrets is not None]
+        return is_unfinished(self._directory) and bool(in_use) and self._secrets() not in in_use
 
     def _secrets_in_use(self) -> Secrets:
         """In an interrupted rotation, the primary's passwords work on every host."""
@@ -179,6 +187,7 @@ class AccessRecovery:
 
     def _replace_authority(self) -> Iterator[Step]:
         yield from self._secure_writes()
+        files.choose_next_passwords(self._directory)  # tells a later run that step 4 is still to do
         rotation = self._certificates()
         if self._found.absent:
             yield Step(rotation.give_certificates_at_once, "writing new certificates")

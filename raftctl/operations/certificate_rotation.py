@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl.bootstrap.credentials import cluster_ca
+from raftctl.bootstrap.credentials import cluster_ca, recovery
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair
 from raftctl.bootstrap.existing_cluster import current_state
@@ -29,7 +29,7 @@ from raftctl.client.api import ApiClient
 from raftctl.client.dial import dial_either_way
 from raftctl.client.waiting import on_all, wait_until_used
 from raftctl.cluster.facts import MemberFacts
-from raftctl.errors import RaftctlError
+from raftctl.errors import RaftctlError, RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.layout import HostLayout
@@ -45,6 +45,7 @@ def rotate_certificates(cluster: ClusterInventory, timeout: float, *, authority:
     `authority`: also replace the certificate authority; then all old certificates become invalid. `timeout` is for each
     member, in seconds. The steps refuse if a member does not answer."""
     directory = cluster.credentials
+    refuse_during_recovery(directory)
     names = ", ".join(host.name for host in cluster.hosts)
     renewed = [f"create new certificates for {names}", f"renew the administrator's certificate in {directory}"]
     if not authority and not is_unfinished(directory):
@@ -63,6 +64,15 @@ def is_unfinished(directory: Path) -> bool:
     certificate = directory / "ca.crt"
     several = certificate.exists() and certificate.read_bytes().count(b"BEGIN CERTIFICATE") > 1
     return several or (directory / f"{_NEXT}.crt").exists()
+
+
+def refuse_during_recovery(directory: Path) -> None:
+    """Only `access recover` may finish the rotations that it has begun: it also ends the old sessions."""
+    if (directory / recovery.FILE).exists() and (
+        is_unfinished(directory) or (directory / own_files.NEXT_SECRETS).exists()
+    ):
+        hint = "finish it first, with `raftctl access recover`"
+        raise RefusedError("the administrator's directory is being replaced", reason="change-under-way", hint=hint)
 
 
 class CertificateRotation:

@@ -50,6 +50,7 @@ from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.observe.server_facts import ServerFacts, mysql_facts
 from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.requirements.row import Others
+from raftctl.operations.certificate_rotation import refuse_during_recovery
 from raftctl.operations.requests import DECISION_SECONDS, MemberRequest
 from raftctl.runner.steps import Progress, Step
 from raftctl.waiting import poll
@@ -63,6 +64,7 @@ def addition(request: MemberRequest, progress: Progress, *, erases: bool) -> tup
     `erases`: the host may have data that the cluster lacks. Raises RaftctlError."""
     cluster, name = request.cluster.inventory, request.name
     if (cluster.credentials / NEXT_SECRETS).exists():  # the new member's passwords would soon be invalid
+        refuse_during_recovery(cluster.credentials)
         hint = "run `raftctl rotate passwords` to finish it"
         raise RefusedError("a rotation of the passwords was interrupted", reason="rotation-unfinished", hint=hint)
     others = [facts for member, facts in request.facts().items() if member != name]

@@ -18,8 +18,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Final
 
-import msgspec
-
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.existing_cluster import current_state
@@ -39,6 +37,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, missing_accounts, remote_users
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, LockWaitTimeout, ReadOnly
+from raftctl.operations.certificate_rotation import refuse_during_recovery
 from raftctl.planner.explanation import is_applying
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import fingerprint
@@ -66,6 +65,7 @@ def rotate_passwords(cluster: ClusterInventory, progress: Progress, timeout: flo
     """Return the steps. They refuse if a member does not answer or the cluster is changing.
 
     `timeout` is for each member, in seconds."""
+    refuse_during_recovery(cluster.credentials)
     names = ", ".join(host.name for host in cluster.hosts if host.has_mysql)
     plan = [
         f"create new passwords in {cluster.credentials}; the mysqlds of {names} accept them and the old ones",
@@ -92,9 +92,7 @@ class _PasswordRotation:
 
     def steps(self) -> Iterator[Step]:
         self._require_reports()
-        if not self._next.exists():
-            renewed = msgspec.structs.replace(load_secrets(self._current), mysql_key=own_files.new_key())
-            own_files.save(self._next.parent, {self._next.name: dump_secrets(renewed)})
+        own_files.choose_next_passwords(self._cluster.credentials)
         old, new = load_secrets(self._current), load_secrets(self._next)
         for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
             yield Step(partial(patiently, partial(self._add, host, old, new)))

@@ -16,6 +16,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from raftctl.bootstrap.credentials.cluster_ca import (
     COPY_DIRECTORY,
     KeyPair,
@@ -37,6 +39,13 @@ _HERE = LocalHost("this machine")
 class Credentials(NamedTuple):
     authority: KeyPair
     secrets: Secrets
+
+
+def choose_next_passwords(directory: Path) -> None:
+    """Begin a rotation of the passwords, unless one has begun. Raises RaftctlError."""
+    if not (directory / NEXT_SECRETS).exists():
+        renewed = replace(load_secrets(directory / "secrets.json"), mysql_key=new_key())
+        save(directory, {NEXT_SECRETS: dump_secrets(renewed)})
 
 
 def is_replacing_passwords(directory: Path) -> bool:

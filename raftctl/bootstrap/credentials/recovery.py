@@ -1,8 +1,8 @@
 """The administrator's directory during `raftctl access recover`.
 
-It begins as both rotations would leave it halfway: ca.crt has the new CA and those that the hosts use, secrets.json
-has the hosts' passwords, and secrets-next.json the new ones. recovery.json tells it from a directory that must become
-void, and stays until the last host has been brought in."""
+It begins as a rotation of the CA would leave it halfway: ca.crt has the new CA and those that the hosts use, and
+secrets.json has the hosts' passwords. recovery.json tells it from a directory that must become void, and stays until
+the last host has been brought in."""
 
 from __future__ import annotations
 
@@ -85,5 +85,4 @@ def create(cluster: ClusterInventory, issuers: bytes, secrets: Secrets, now: dt.
     both = authority._replace(certificate=cluster_ca.bundle(authority.certificate, issuers))
     new = files.files_of("ca", both) | files.files_of("client", cluster_ca.issue_administrator(authority, now=now))
     new["secrets.json"] = dump_secrets(secrets)
-    new[files.NEXT_SECRETS] = dump_secrets(msgspec.structs.replace(secrets, mysql_key=files.new_key()))
     files.save(cluster.credentials, new)

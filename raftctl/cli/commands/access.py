@@ -166,11 +166,11 @@ def recover(options: Options, prepare: Prepare = False, dry_run: DryRun = False,
 
     Example: raftctl access recover --dry-run
     """
-    from raftctl.client.lookup import managed_cluster
+    from raftctl.client.lookup import cluster_to_recover
     from raftctl.operations.access_recovery import TIMEOUT_SECONDS, AccessRecovery
     from raftctl.runner.steps import operation, plan_of
 
-    cluster = managed_cluster(options)
+    cluster = cluster_to_recover(options)
     with operation(cluster, "access recover", dry_run=dry_run) as runner:
         recovery = AccessRecovery(cluster, runner.progress, options.timeout or TIMEOUT_SECONDS)
         first, rest = recovery.preparing(), [] if prepare else recovery.voiding()

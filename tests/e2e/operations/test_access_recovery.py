@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl import tls
-from raftctl.bootstrap.credentials.files import new_key
+from raftctl.bootstrap.credentials.files import NEXT_SECRETS, new_key
 from raftctl.client.api import ApiClient, CallError
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.events import Event
@@ -163,6 +163,23 @@ def test_it_is_killed_at_each_step_after_an_interrupted_rotation(stage: Stage) -
     for host in inventory.hosts:
         with pytest.raises(MySQLError):
             log_in(own_endpoint(host, begun))
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_a_copy_from_before_the_voiding_voids_its_successor(stage, tmp_path, monkeypatch):
+    directory, inventory = stage.cluster.inventory.credentials, stage.sandbox.inventory
+    monkeypatch.setenv("RAFTCTL_CREDENTIALS", str(directory))
+    lose(stage, tmp_path)
+    recover(inventory, "--prepare")
+    assert not (directory / NEXT_SECRETS).exists(), "it would keep `member add` from repairing the cluster"
+    for what in ("certificates", "passwords"):
+        assert "(change-under-way)" in stage.raftctl("rotate", what, "--yes").stderr
+    copy = shutil.copytree(directory, tmp_path / "copy")
+    assert recover(inventory)["done"]
+    stolen = lose(stage, tmp_path / "stolen")
+    shutil.move(copy, directory)
+    assert recover(inventory)["done"]
+    assert_void(stage, stolen)
 
 
 def test_a_running_leader_out_of_reach_is_cut_off_behind_health_checks(stage: Stage, tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ import shutil
 import msgspec
 import pytest
 import typer.main
+import yaml
 
 from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_credential, uid_in
 from raftctl.cli.main import app
@@ -77,6 +78,17 @@ def test_the_controller_with_the_newest_log_is_right(orders, viewer, raftctl, ah
     assert raftctl("check").returncode == code
 
 
+def test_a_void_directory_among_several_clusters_is_unknown_and_hides_nothing_critical(orders, raftctl):
+    orders.serve(healthy())
+    (orders.directory / ".raftctl/orders/ca.crt").write_bytes(create_authority("orders", now=NOW).certificate)
+    assert raftctl("check", "--via", "api").returncode == UNKNOWN
+    document = yaml.safe_load(orders.inventory.read_text())
+    document["all"]["children"]["billing"] = {"vars": {"raftctl": {}}, "hosts": {"pay1": {"ansible_host": "127.0.0.9"}}}
+    orders.inventory.write_text(yaml.safe_dump(document))
+    done = raftctl("check", "--via", "api")
+    assert (done.returncode, [line.split()[1] for line in done.stdout.splitlines()]) == (2, ["CRITICAL", "UNKNOWN"])
+
+
 def test_a_silent_cluster_is_critical(orders, viewer, raftctl):
     for controller in orders.controllers.values():
         controller.close()
@@ -109,7 +121,7 @@ def test_an_inventorys_secrets_are_not_needed(orders, viewer, raftctl):
 
 
 def test_nothing_falls_back_to_the_administrators_ways(orders, viewer, raftctl, monkeypatch):
-    for command in ("logs", "notify test", "backup list", "bootstrap --yes", "pause"):
+    for command in ("logs", "notify test", "backup list", "bootstrap --yes", "pause", "access recover --yes"):
         done = raftctl(*command.split())
         assert (done.returncode, "(not-allowed)" in done.stderr) == (1, True), done
     assert [raftctl("status", "--via", via).returncode for via in ("ssh", "direct")] == [2, 2]
