@@ -9,12 +9,12 @@ import re
 import shutil
 import signal
 import subprocess
-import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any, Final
 
 from raftctl.errors import HostError, RefusedError
+from raftctl.hosts.hook_process import memory_file
 from raftctl.untrusted_files import groups_of
 from raftctl.waiting import Deadline
 
@@ -120,12 +120,7 @@ class Child:
 
 def in_memory(content: bytes = b"") -> IO[bytes]:
     """Return a file for a program's short input or output. Unlike a pipe, it never blocks."""
-    if hasattr(os, "memfd_create"):
-        file = os.fdopen(os.memfd_create("raftctl"), "w+b")
-    else:  # this Python was built for a glibc before 2.27
-        file = tempfile.TemporaryFile(dir="/dev/shm")  # noqa: SIM115 (the caller closes it)
-    os.pwrite(file.fileno(), content, 0)
-    return file
+    return os.fdopen(memory_file(content), "w+b")
 
 
 def reserve_of(total_bytes: int) -> int:

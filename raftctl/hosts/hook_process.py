@@ -19,6 +19,8 @@ from pathlib import Path
 RESULT_SUFFIX = ".result"
 NO_STATUS = -1  # the program did not start, or did not end by itself
 _OUTPUT_BYTES = 500
+_MEMFD_CREATE = {"x86_64": 319, "aarch64": 279, "ppc64le": 360}
+_CLOSE_ON_EXEC = 1
 _PIPE_BYTES = 1 << 20  # one read empties a pipe
 _POLL_SECONDS = 0.02
 
@@ -78,16 +80,21 @@ def _run(program: str, environment: dict[str, str], seconds: float, stdin: str) 
 
 def _file_with(text: str) -> int:
     """Return a file in memory. Writing to a pipe would block if the program does not read it."""
-    if not text:
-        return subprocess.DEVNULL
-    if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("stdin")
-    else:  # a Python for glibc 2.17, as in the packages
-        import tempfile
+    return memory_file(text.encode()) if text else subprocess.DEVNULL
 
-        with tempfile.TemporaryFile(dir="/dev/shm") as file:
-            descriptor = os.dup(file.fileno())
-    os.pwrite(descriptor, text.encode(), 0)
+
+def memory_file(content: bytes) -> int:
+    """Return the descriptor of a file that needs room on no file system. Raises OSError."""
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("raftctl")
+    else:  # a Python for glibc 2.17, as in the packages
+        import ctypes
+
+        number = ctypes.c_long(_MEMFD_CREATE.get(os.uname().machine, -1))
+        descriptor = ctypes.CDLL(None, use_errno=True).syscall(number, b"raftctl", _CLOSE_ON_EXEC)
+        if descriptor < 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    os.pwrite(descriptor, content, 0)
     return descriptor
 
 
