@@ -58,7 +58,7 @@ def settings_for(cluster: ClusterInventory, host: InventoryHost | None) -> Backu
 @functools.cache
 def _restic_of_sandboxes() -> str:
     """Nobody installs packages on a sandbox's host, so the sandbox's own program provides restic."""
-    program = [sys.executable, "-m", "raftctl.sandbox.restic"]
+    program = [sys.executable, "-P", "-m", "raftctl.sandbox.restic"]
     return LocalHost("sandbox").run(program, timeout=_FETCH_SECONDS).stdout.decode().strip()
 
 

@@ -58,7 +58,7 @@ def run_on_host(
     """Run `raftctl controller COMMAND` on the host, after the words of `prefix`, and return its output.
 
     `data` is the command's standard input. Raises HostError."""
-    program = [sys.executable, "-m", "raftctl"] if host.services else [runtime.PROGRAM]
+    program = [sys.executable, "-P", "-m", "raftctl"] if host.services else [runtime.PROGRAM]
     argv = [*prefix, *program, "controller", command, "--config", HostLayout(host.directory).config, *arguments]
     return reach(host).run(argv, data=data, timeout=timeout).stdout
 

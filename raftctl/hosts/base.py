@@ -23,7 +23,7 @@ _ANY_PYTHON: Final = f"""for python in python3 /usr/bin/python3.[1-9][0-9] /usr/
   command -v "$python" >/dev/null && exec "$python" "$@"
 done
 for python in {BUNDLED_PYTHONS}; do
-  case $python in /*) test -x "$python" && exec "$python" -B "$@" ;; esac
+  case $python in /*) "$python" -I -B -c "import json, socket, subprocess" 2>/dev/null && exec "$python" -B "$@" ;; esac
 done
 echo "no Python 3 is installed. raftctl's package brings its own: run raftctl from it, or install it there" >&2
 exit 127

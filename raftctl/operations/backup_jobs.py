@@ -30,7 +30,7 @@ def run_on_member(
     host: InventoryHost, settings: BackupSettings, job: Job[R], progress: Progress, *, prefix: Sequence[str] = ()
 ) -> R:
     """The job ends if this command does. `prefix`: words before the program. Raises the job's RaftctlError."""
-    program = [sys.executable, "-m", "raftctl"] if host.services else [runtime.PROGRAM]
+    program = [sys.executable, "-P", "-m", "raftctl"] if host.services else [runtime.PROGRAM]
     argv = [*prefix, *program, "controller", "backup-job", "--config", HostLayout(host.directory).config]
     request = Request(
         version=__version__,

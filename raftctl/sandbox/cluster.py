@@ -100,7 +100,7 @@ class Sandbox(AnySandbox):
         config = str(self._config(member.name))
 
         def program(command: str, *flags: str) -> list[str]:
-            return [sys.executable, "-m", "raftctl", "controller", command, "--config", config, *flags]
+            return [sys.executable, "-P", "-m", "raftctl", "controller", command, "--config", config, *flags]
 
         # glibc's separate memory arenas for threads would cost each controller a few MB
         lean = {"MALLOC_ARENA_MAX": "2"}

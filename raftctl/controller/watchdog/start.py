@@ -30,5 +30,5 @@ def become_watchdog(config_path: Path) -> NoReturn:
         services_socket=config.services.socket,
         mysqld_unit=config.services.mysqld_unit,
     )
-    command = [sys.executable, "-m", watchdog.__name__, json.dumps(dataclasses.asdict(settings))]
+    command = [sys.executable, "-P", "-m", watchdog.__name__, json.dumps(dataclasses.asdict(settings))]
     os.execv(sys.executable, command)  # noqa: S606 (no shell is wanted)

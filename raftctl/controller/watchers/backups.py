@@ -142,7 +142,7 @@ class BackupWatch(Watcher):
             self._ended(job, f"cannot start the {duty} job: {error}")
 
     def _launch(self, job: str) -> None:
-        argv = [sys.executable, "-m", "raftctl", "controller", f"backup-{job}", "--config", self._layout.config]
+        argv = [sys.executable, "-P", "-m", "raftctl", "controller", f"backup-{job}", "--config", self._layout.config]
         launch(job, argv, isinstance(self._context.services, SystemdServices))
 
     def _tidy(self, work_dir: str) -> None:

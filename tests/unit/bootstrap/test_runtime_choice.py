@@ -17,7 +17,7 @@ from raftctl.bootstrap.install.system import Platform
 from raftctl.bootstrap.install.wheels import TargetPython
 from raftctl.errors import HostError
 from raftctl.hosts import bundle, scratch
-from raftctl.hosts.base import BUNDLE_PYTHON, BUNDLED_PYTHONS, PACKAGE_DIRECTORY
+from raftctl.hosts.base import BUNDLE_PYTHON, BUNDLED_PYTHONS, PACKAGE_DIRECTORY, python_command
 from raftctl.hosts.bundle import Bundle
 from raftctl.hosts.local import LocalHost
 
@@ -140,6 +140,14 @@ def test_root_runs_nothing_from_a_directory_to_which_others_can_write(tmp_path, 
     assert HOST.run(["sh", "-c", f"echo {words}"], timeout=10).stdout.startswith(bytes(tmp_path)) == is_closed
     with contextlib.nullcontext() if is_closed else pytest.raises(HostError):
         runtime.require_closed(HOST, str(tmp_path))
+
+
+def test_a_damaged_python_of_the_release_gives_way_to_that_of_the_package(tmp_path):
+    (damaged := tmp_path / "python").write_text("#!/bin/sh\nexit 1\n")
+    damaged.chmod(0o755)
+    shell, flag, script, *rest = python_command("python3", "print(7)")
+    bundled_only = script.partition("done\n")[2].replace(BUNDLED_PYTHONS, f"{damaged} {sys.executable}")
+    assert HOST.run([shell, flag, bundled_only, *rest], timeout=30).stdout == b"7\n"
 
 
 def test_a_repair_keeps_the_release_before(opt):
