@@ -29,7 +29,9 @@ def deb(bundle: Path, out: Path, *, revision: int = 1, fast: bool = False) -> Pa
         (root / "usr/share/zsh/site-functions").rename(root / "usr/share/zsh/vendor-completions")
         files = files_in(root)
         kilobytes = sum(path.stat().st_size // 1024 + 1 for path in files)
-        write(root / "DEBIAN/control", _filled("control", revision, machine=_DEBIAN_MACHINE, kilobytes=str(kilobytes)))
+        builder = f"{os.environ.get('DEBFULLNAME', 'Local build')} <{os.environ.get('DEBEMAIL', 'root@localhost')}>"
+        control = _filled("control", revision, machine=_DEBIAN_MACHINE, kilobytes=str(kilobytes), maintainer=builder)
+        write(root / "DEBIAN/control", control)
         write(root / "DEBIAN/md5sums", "".join(f"{_md5(path)}  {path.relative_to(root)}\n" for path in files))
         write(root / "DEBIAN/postrm", (FILES / "after-removal.sh").read_text(), mode=0o755)
         open_to_all(root / "DEBIAN")

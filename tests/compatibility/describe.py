@@ -74,6 +74,7 @@ STORED = {
     "mysqld-files": "ServerFiles",
     "sandbox.json": "sandbox.layout:Layout",
 }
+STORED_BY_LATER_RELEASES = {"credential.json": "client.credential:Grant", "recovery.json": "RecoveryMark"}
 SENT = {
     "hello": "_Hello",
     "refused": "_Refused",
@@ -179,7 +180,8 @@ def schema() -> set[str]:
     """Everything that is stored, or sent to another controller."""
     lines = {f"protocol {number}" for number in _optional("wire:PROTOCOLS", None) or [find("PROTOCOL_VERSION")]}
     lines.add(f"cluster-version {_optional('CLUSTER_VERSION', 2)}")
-    for word, roots in {"stored": STORED, "sent": SENT}.items():
+    later = {name: kind for name, kind in STORED_BY_LATER_RELEASES.items() if _optional(kind, None)}
+    for word, roots in {"stored": STORED | later, "sent": SENT}.items():
         lines |= {f"{word} {line}" for name, kind in roots.items() for line in facts_of(find(kind), name)}
     return lines
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import platform
 import re
+import subprocess
 import sys
 from pathlib import Path
 
@@ -15,6 +16,13 @@ from raftctl.errors import HostError
 
 OTHER = TargetPython((3, sys.version_info[1] + 1), platform.machine(), "glibc 2.28")
 LIBRARY = "mdurl"  # a small one without libraries of its own
+
+
+@pytest.fixture(scope="module", autouse=True)
+def index():
+    command = [sys.executable, "-m", "pip", "index", "versions", LIBRARY]
+    if (done := subprocess.run(command, capture_output=True, text=True, timeout=200, check=False)).returncode:
+        pytest.skip(f"no package index: {done.stderr}")
 
 
 @pytest.fixture
@@ -29,10 +37,7 @@ def lock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_a_file_with_another_hash_is_refused(lock: Path) -> None:
-    try:
-        directory = wheels._fetched(OTHER)
-    except HostError as error:
-        pytest.skip(f"no package index: {error}")
+    directory = wheels._fetched(OTHER)
     assert (directory / LIBRARY / "__init__.py").exists()
     lock.write_text(re.sub(r"sha256:\w+", f"sha256:{'0' * 64}", lock.read_text()))
     with pytest.raises(HostError, match="HASH"):
@@ -48,10 +53,6 @@ def test_a_file_with_another_hash_is_refused(lock: Path) -> None:
     ],
 )
 def test_the_wheel_is_for_the_hosts_libc_and_processor(lock: Path, machine: str, libc: str, tag: str) -> None:
-    try:
-        wheels._fetched(OTHER)
-    except HostError as error:
-        pytest.skip(f"no package index: {error}")
     lock.write_text(re.search(r"(?m)^bcrypt==.*\n(?: +--hash.*\n)+", LOCK.read_text())[0])
     files = wheels.files_for(TargetPython(OTHER.python, machine, libc))
     assert [tag in path.read_text() for name, path in files if name.endswith("/WHEEL")] == [True]

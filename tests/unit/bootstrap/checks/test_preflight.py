@@ -294,6 +294,17 @@ def test_a_difference_does_not_keep_bootstrap_from_upgrading_a_running_cluster()
     assert results(check_cluster(CLUSTER, facts, SECRETS, repairs=True)) == {"same-character-set": Severity.WARN}
 
 
+@pytest.mark.parametrize(
+    ("config", "repairs", "severity"),
+    [(OWN, False, Severity.WARN), (OWN, True, Severity.FAIL), (None, False, Severity.FAIL)],
+)
+def test_a_missing_package_index_fails_only_where_a_runtime_is_needed(config, repairs, severity):
+    alone = msgspec.structs.replace(CLUSTER, hosts=CLUSTER.hosts[1:2])
+    facts = {"db2": HostFacts(name="db2", mysql=with_variables(2), config=config, runtime_error="no index")}
+    found = check_cluster(alone, facts, SECRETS, repairs=repairs)
+    assert [one.severity for one in found if one.check == "platform"] == [severity]
+
+
 @pytest.mark.parametrize("config", [None, OWN])
 def test_a_newcomer_is_compared_with_the_members(config: Any) -> None:
     primary = with_variables(1, lower_case_table_names="1", read_only="OFF")
