@@ -35,7 +35,7 @@ MAY_IMPORT = {
     "web": {*_DECISIONS, "client", "inventory"},
     "controller": {*_DECISIONS, *_REACH, "monitoring", "notifications", "raftnode", "consensus"}
     | {"backup", "tls", "listener", "untrusted_files", "durable_file"},
-    "backup": {"cluster", "planner", "mysql", "member_files", "untrusted_files"},
+    "backup": {"cluster", "planner", "mysql", "hosts", "member_files", "untrusted_files"},
     "runner": {"client", "hosts", "inventory"},
     "bootstrap": {*_DECISIONS, *_REACH, "backup", "runner", "controller", "tls", "socket_owner"},
     "operations": {*_DECISIONS, *_REACH, "backup", "runner", "bootstrap", "controller", "tls"},
