@@ -43,6 +43,9 @@ all:
             cooldown: 1m                       # between two failovers for the same cause, if replicas still hear the primary
             prefer_zone: none                  # a zone: the primary returns there once it has been well for one cooldown
 
+          switchover:
+            grace: 3s                          # for open transactions to finish; at most 10m. 0s: switch at once, without a drain
+
           monitoring:
             enabled: true                      # Prometheus metrics at https://HOST:8008/metrics
 

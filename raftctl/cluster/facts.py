@@ -228,6 +228,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     lost: GTIDSet = GTIDSet()
     failed_paths: dict[str, PathFailure] = {}
     backup: BackupReport | None = None  # None if backups are off
+    drained_version: int | None = None  # a state for which it has no sessions to drain; None if its program never does
 
     @property
     def observation(self) -> MySQLObservation | None:

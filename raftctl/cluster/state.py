@@ -117,7 +117,13 @@ ZONES_VERSION = 4  # the same for `durability: zone`, a preferred zone, and memb
 ACCESS_VERSION = 4  # the same for the credentials of viewers and operators
 ZONE_DURABILITY: Final = "zone"
 # The cluster version that any value but the default needs.
-SETTING_VERSIONS = {"acknowledge_from": 3, "vip_address": 3, "vip_interface": 3, "failover_prefer_zone": 4}
+SETTING_VERSIONS = {
+    "acknowledge_from": 3,
+    "vip_address": 3,
+    "vip_interface": 3,
+    "failover_prefer_zone": 4,
+    "switchover_grace": 4,
+}
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -143,6 +149,7 @@ class Settings(msgspec.Struct, frozen=True):
     vip_interface: str = ""  # "" means: the one in that subnet
 
     failover_prefer_zone: str = ""  # where the primary should be; "" if anywhere
+    switchover_grace: float = 3.0  # for open transactions (`raftctl.cluster.clients`); 0: no sessions are drained
 
     @property
     def needs_version(self) -> int:

@@ -16,6 +16,7 @@ import msgspec
 
 from raftctl import __version__
 from raftctl.client.api import split_address
+from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
@@ -28,6 +29,7 @@ from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.grace import Grace
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks, RoleHooks, SwitchoverHook
 from raftctl.controller.coordination.known_members import KnownMembers, check_guests, introduce
@@ -109,12 +111,11 @@ class Node:
         self._dispatcher: Dispatcher = Dispatcher(
             me=self.name,
             raft=self.raft,
-            log=self.log,
             known=self.known,
             reporter=self._reporter,
             requests=self.requests,
             questions=self.questions,
-            poke=self._poke,
+            heard=lambda report: self.reconciler.heard(report) if self.reconciler else None,
         )
         self.reconciler, self.watchdog = self._make_mysqld_parts()
         hooks = Hooks.of(config)
@@ -183,6 +184,7 @@ class Node:
             state=lambda: self.log.state,
             leader_name=lambda: self.raft.status().leader,
             ask=self.questions.before_switchover,
+            then=Grace(leader=self.leader, state=lambda: self.state, transactions_of=self._transactions_of).carry_out,
             earlier_hooks=role_hooks.finished,
         )
         self.questions.switchover = switchover_hook.serve
@@ -216,6 +218,7 @@ class Node:
         )
         reconciler = MysqldReconciler(context, lease=self.lease, returns=self._current.incarnation > incarnation.FIRST)
         self.questions.events = reconciler.watcher(ScheduledEventsWatch).answer
+        self.questions.transactions = reconciler.drain.open_transactions
         self.questions.holdings = reconciler.holdings
         watchdog = WatchdogLink(
             files=WatchdogFiles(self._directory),
@@ -400,6 +403,11 @@ class Node:
 
     async def _serve(self, member: str, request: messages.MemberRequest) -> OperationResult:
         return await result_of(self.leader.serve(member, request))
+
+    async def _transactions_of(self, primary: str) -> list[ClientSession]:
+        if primary == self.name and self.reconciler is not None:
+            return await self.reconciler.drain.open_transactions()
+        return await self.questions.transactions_of(primary)
 
     def _standing(self) -> Standing:
         if (mysqld := self.reconciler) is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import ipaddress
 import socket
@@ -17,6 +18,8 @@ _GET_LINK, _SET_LINK, _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 18, 19, 20, 
 _CREATE_OR_REPLACE: Final = 0x400 | 0x100
 _LINK: Final = struct.Struct("=BxHiII")  # struct ifinfomsg: family, type, index, flags, changed flags
 _ADDRESS: Final = struct.Struct("=BBBBI")  # struct ifaddrmsg: family, prefix length, flags, scope, index
+_NEIGHBOUR: Final = struct.Struct("=B3xi4x")  # struct ndmsg: family, index
+_DELETE_NEIGHBOUR, _DESTINATION = 29, 1
 _LIFETIMES: Final = struct.Struct("=II8x")  # struct ifa_cacheinfo: preferred, valid
 _HARDWARE, _NAME, _PER_FAMILY = 1, 3, 26  # IFLA_...
 _PEER, _LOCAL, _LABEL, _CACHE_INFO, _FLAGS = 1, 2, 3, 6, 8  # IFA_...
@@ -104,6 +107,15 @@ def remove(one: Assigned) -> None:
     except OSError as error:
         if error.errno not in (errno.EADDRNOTAVAIL, errno.ENODEV):
             raise
+
+
+def forget_neighbour(one: Assigned) -> None:
+    """Forget which machine had the address before this one. Linux ignores announcements of an address of its own."""
+    request = _NEIGHBOUR.pack(_family(one.address.ip), one.ifindex) + netlink.attribute(
+        _DESTINATION, one.address.packed
+    )
+    with contextlib.suppress(OSError):  # it knows none
+        netlink.ask(_ROUTE, _DELETE_NEIGHBOUR, netlink.ACK, request)
 
 
 def make_secondary(one: Assigned) -> None:

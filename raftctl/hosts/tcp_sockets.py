@@ -20,6 +20,7 @@ _BYTES_ACKED: Final = slice(120, 128)  # in struct tcp_info
 _ENDS: Final = struct.Struct("!HH16s16s")  # the id begins with both ports and both addresses
 _ESTABLISHED: Final = 1 << 1
 _OPEN: Final = _ESTABLISHED | 1 << 8  # with CLOSE_WAIT: this side has not closed it
+_OPENING: Final = 1 << 3
 _LISTENING: Final = 1 << 10
 
 
@@ -38,6 +39,11 @@ def connections_at(ip: IPAddress) -> list[TCPSocket]:
     return [one for one in _sockets(_OPEN) if one.address == ip]
 
 
+def connections_to(port: int) -> list[TCPSocket]:
+    """Return the connections to this machine's `port`, from their SYN on."""
+    return [one for one in _sockets(_ESTABLISHED | _OPENING, ports=(port, 0)) if one.port == port]
+
+
 def listeners(port: int) -> list[IPAddress]:
     """Return the addresses at which something listens on `port`."""
     return [one.address for one in _sockets(_LISTENING) if one.port == port]
@@ -49,7 +55,7 @@ def confirmed(*, port: int, peer: str, peer_port: int) -> tuple[bytes, int] | No
     If `peer` is a name, only the ports count. Returns None unless exactly one connection fits."""
     wanted = None
     with contextlib.suppress(ValueError):
-        wanted = _plain(peer)
+        wanted = plain(peer)
     found = [
         (one.kernel_id, one.confirmed_bytes)
         for one in _sockets(_ESTABLISHED, ports=(port, peer_port), extras=1 << (_INFO - 1))
@@ -80,9 +86,9 @@ def _sockets(states: int, *, ports: tuple[int, int] = (0, 0), extras: int = 0) -
             port, peer_port, address, peer = _ENDS.unpack_from(answer[_ID])
             acked = netlink.attributes(answer[_ATTRIBUTES]).get(_INFO, b"")[_BYTES_ACKED]
             count = struct.unpack("=Q", acked)[0] if acked else None
-            yield TCPSocket(_plain(address[:size]), port, _plain(peer[:size]), peer_port, family, answer[_ID], count)
+            yield TCPSocket(plain(address[:size]), port, plain(peer[:size]), peer_port, family, answer[_ID], count)
 
 
-def _plain(written: bytes | str) -> IPAddress:
+def plain(written: bytes | str) -> IPAddress:
     address = ipaddress.ip_address(written)
     return getattr(address, "ipv4_mapped", None) or address

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raftctl.cluster.clients import GRACE_SECONDS_MAX
 from raftctl.cluster.durability import default_policy
 from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
@@ -48,6 +49,7 @@ SETTINGS = {
     "failover.automatic": "failover_automatic",
     "failover.cooldown": "failover_cooldown",
     "failover.prefer_zone": "failover_prefer_zone",
+    "switchover.grace": "switchover_grace",
     "raft.election_timeout": "election_timeout",
     "raft.heartbeat_interval": "heartbeat_interval",
     "vip.address": "vip_address",
@@ -327,6 +329,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
             failover_automatic=failover.boolean("automatic", True),
             failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
             failover_prefer_zone="" if is_unset(failover.raw("prefer_zone")) else _zone(failover, "prefer_zone"),
+            switchover_grace=_grace(top.section("switchover")),
             election_timeout=election_timeout,
             heartbeat_interval=raft.duration(
                 "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
@@ -347,6 +350,14 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     for section in (top, raft, failover, monitoring, hooks):
         section.done()
     return cluster
+
+
+def _grace(switchover: Fields) -> float:
+    seconds = switchover.duration("grace", Settings().switchover_grace, low=0.0, examples="0s, 500ms or 10s")
+    if seconds > GRACE_SECONDS_MAX:
+        switchover.fault("grace", f"must be at most {format_duration(GRACE_SECONDS_MAX)}")
+    switchover.done()
+    return seconds
 
 
 def _acknowledge_from(top: Fields, engine: Engine) -> str:

@@ -47,6 +47,7 @@ class Request:
         self.seconds = timeout or self.default_seconds
         self.target: str | None = None  # after `plan`: who changes or takes over; nobody if there is nothing to do
         self.hook_seconds = 0.0  # after `plan`: how long `before_switchover` may take
+        self._delay = 0.0  # the same for the hook and the grace together
         self.index = 0  # after `send`: the entry in the Raft log
 
     @classmethod
@@ -62,10 +63,11 @@ class Request:
     def plan(self) -> list[str]:
         answer = self.cluster.post(self.before, f"{self.routes}/{self.kind}?dry_run=1", self.body, self.seconds)
         self.target, self.hook_seconds = answer.get("target"), float(answer.get("hook_seconds", 0))
+        self._delay = self.hook_seconds + float(answer.get("grace_seconds", 0))
         return list(answer.get("plan", ()))
 
     def send(self) -> None:
-        path, seconds = f"{self.routes}/{self.kind}", self.seconds + self.hook_seconds
+        path, seconds = f"{self.routes}/{self.kind}", self.seconds + self._delay
         self.index = int(self.cluster.post(self.before, path, self.body, seconds).get("index", 0))
 
     def _not_achieved(self, what: str, *, otherwise: str) -> RefusedError:
@@ -93,7 +95,7 @@ class PrimaryChange(Request):
         if isinstance(self.body, SwitchoverRequest):  # a request that arrives twice must not change the primary twice
             self.body = replace(self.body, target=named or self.target)
         self.send()
-        after = self._wait(Deadline(self.seconds) if self.hook_seconds else deadline)
+        after = self._wait(Deadline(self.seconds) if self._delay else deadline)
         may_stay = getattr(self.body, "accept_data_loss", False)  # a primary that has lost writes may still be the best
         if (after.primary == self.before.primary and not may_stay) or (named and after.primary != named):
             what = f"{self.kind} to {self.body.target}" if self.body.target else self.kind

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
+from raftctl.cluster.clients import drain_seconds
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
@@ -15,7 +16,7 @@ from raftctl.cluster.zones import is_zoned
 from raftctl.planner.high_water import has_promoted_since
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.planner.switch_back import is_well
-from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, proof, receives
+from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, disk_stall, proof, receives
 
 RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
 
@@ -193,6 +194,23 @@ def awaits_last_writes(state: ClusterState, me: str, report: MemberReport) -> bo
     """Whether `me` is a switchover's target, and the old primary reports that it accepts no more writes."""
     ended = report.member == state.previous_primary and report.fenced_epoch == state.epoch
     return state.phase is Phase.SWITCHOVER and state.target == me and ended
+
+
+def may_drain(state: ClusterState, primary: MemberReport) -> bool:
+    """Whether a switchover drains the primary's sessions. Not if it flees from a fault, as a failover does."""
+    mysql, seen = primary.mysql, primary.observation
+    is_open = mysql is not None and mysql.state is MySQLState.PRIMARY and seen is not None and seen.writable
+    return (
+        is_open and state.settings.switchover_grace > 0 and not (primary.stall or primary.damage or disk_stall(primary))
+    )
+
+
+def awaits_drain(state: ClusterState, previous: MemberReport | None, waited: float) -> bool:
+    """Whether a switchover of `waited` seconds still waits for the drain. `previous`: the old primary's report."""
+    grace = state.settings.switchover_grace
+    if state.phase is not Phase.SWITCHOVER or not grace or previous is None or previous.drained_version is None:
+        return False
+    return previous.drained_version < state.version and waited < drain_seconds(grace) + state.settings.report_interval
 
 
 def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:

@@ -204,7 +204,6 @@ _PERFORMANCE_SCHEMA_OFF = (
     "max_digest_length",
     "max_memory_classes",
     "max_sql_text_length",
-    "max_statement_classes",
     "users_size",
 )
 

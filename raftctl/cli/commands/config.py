@@ -93,10 +93,10 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     """Change settings of the running cluster.
 
     Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
-    failover.prefer_zone, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface. With
-    `engine: group` also: group.single_primary_mode, group.member_expel_timeout, group.unreachable_majority_timeout,
-    group.exit_state_action, group.consistency. The inventory file does not change: write the new values into it
-    yourself.
+    failover.prefer_zone, switchover.grace, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
+    With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
+    group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
+    write the new values into it yourself.
 
     A change to or from durability=zone returns when it is in force. durability_policy follows its default then, unless
     you have chosen one. failover.prefer_zone=none removes the preference. Setting the same zone again brings the

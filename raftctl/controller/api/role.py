@@ -30,7 +30,7 @@ class Verdict(enum.StrEnum):
     YES = "yes"
     NO = "no"
     UNKNOWN = "unknown"  # go on as before
-    STALLED = "stalled"  # the primary does not answer now: keep its connections, and let new ones wait
+    STALLED = "stalled"  # the primary does not answer, or steps down: keep its connections, and let new ones wait
 
 
 class Role(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,6 +105,8 @@ class RoleWatch:
         """Answer when the tag differs from `?seen=`, at the latest after `?wait=`. `?lag=` is as for `/replica`."""
         lag_max, wait = _duration(request, "lag", "24h"), min(_duration(request, "wait", "0s"), WAIT_SECONDS_MAX)
         seen, host = request.query.get("seen"), network(request.remote or "::")
+        if seen is not None and request.remote and (reconciler := self._node.reconciler):
+            reconciler.drain.proxy_asks(request.remote, holds=seen == Verdict.STALLED, wait=wait)
         role = self._role(lag_max, wait)
         if role.tag == seen and len(self._held) < HELD_MAX and Counter(self._held.values())[host] < HELD_PER_HOST_MAX:
             changed = asyncio.Event()
@@ -136,6 +138,8 @@ class RoleWatch:
         mysql = node.report().mysql or MySQLFacts(MySQLState.UNKNOWN if reconciler else MySQLState.DOWN)
         is_open, confirmed = (reconciler.takes_clients, reconciler.confirmed) if reconciler else (False, True)
         primary = primary_verdict(state, node.name, mysql, is_open=is_open, confirmed=confirmed)
+        if reconciler and reconciler.drain.holds and mysql.state is not MySQLState.DOWN:
+            primary = Verdict.STALLED
         # Each answer costs a TLS handshake. So in a change of primary, only the two members concerned answer early.
         tag = "down" if mysql.state is MySQLState.DOWN else primary.value
         return Role(

@@ -14,11 +14,11 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.clients import ClientSession
+from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList
 from raftctl.controller.coordination import messages
-from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.known_members import KnownMembers, MemberList
 from raftctl.controller.coordination.messages import (
     Ask,
@@ -39,12 +39,12 @@ from raftctl.controller.coordination.messages import (
 from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.process.tasks import in_background
 from raftctl.errors import MySQLError
-from raftctl.planner.reports import awaits_last_writes
 from raftctl.raftnode.raft_node import RaftNode
 
 Result = TypeVar("Result")
 
 ANSWER_SECONDS: Final = 5.0
+TRANSACTIONS_SECONDS: Final = 2.0
 
 logger = logging.getLogger(__name__)
 
@@ -136,6 +136,7 @@ class MemberQuestions:
     facts: Callable[[], MemberFacts]
     holdings: Callable[[str, bool], Awaitable[GTIDSet]] | None = None
     events: Callable[[], EventList | None] = lambda: None
+    transactions: Callable[[], Awaitable[list[ClientSession]]] | None = None
     switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
 
     def __post_init__(self) -> None:
@@ -164,6 +165,9 @@ class MemberQuestions:
         """Return the primary's scheduled events, None if it does not tell them. See `Facts`."""
         return (await self._ask(primary, Facts(events=True))).events
 
+    async def transactions_of(self, primary: str) -> list[ClientSession]:
+        return (await self._ask(primary, Facts(transactions=True), TRANSACTIONS_SECONDS)).transactions
+
     async def before_switchover(
         self, member: str, planned: PlannedSwitchover, timeout: float
     ) -> tuple[bool, str] | None:
@@ -191,6 +195,8 @@ class MemberQuestions:
             case FenceLost(epoch):
                 text, done = await self.fence(epoch)
                 return MemberAnswer(ask.request_id, done=done, text=text)
+            case Facts(transactions=True) if self.transactions:
+                return MemberAnswer(ask.request_id, done=True, transactions=await self.transactions())
             case Facts(events, planned):
                 if planned and self.switchover and (verdict := await self.switchover(member, planned)):
                     return MemberAnswer(ask.request_id, done=verdict[0], text=verdict[1])
@@ -205,12 +211,11 @@ class Dispatcher:
 
     me: str
     raft: RaftNode
-    log: ClusterLog
     known: KnownMembers
     reporter: Reporter
     requests: LeaderRequests
     questions: MemberQuestions
-    poke: Callable[[], None]  # probes this host's mysqld now
+    heard: Callable[[MemberReport], None]
 
     def received(self, peer: str, body: bytes) -> None:
         if peer in self.known.guests:
@@ -223,8 +228,7 @@ class Dispatcher:
         match message:
             case messages.ReportMessage(report, member_list):
                 self.reporter.heard(peer, report)
-                if awaits_last_writes(self.log.state, self.me, report):
-                    self.poke()  # report at once when the old primary's last writes have arrived
+                self.heard(report)
                 newest = self.known.newest
                 if member_list < newest.number:
                     newer = messages.MemberListMessage(newest.number, newest.members)

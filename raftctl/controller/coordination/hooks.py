@@ -233,6 +233,7 @@ class SwitchoverHook:
     state: Callable[[], ClusterState]
     leader_name: Callable[[], str]
     ask: Callable[[str, PlannedSwitchover, float], Awaitable[Verdict | None]]
+    then: Callable[[PlannedRequest, bool, Callable[[], bool]], Awaitable[OperationResult]]  # `Grace.carry_out`
     earlier_hooks: Callable[[float], Awaitable[bool]]
 
     def __post_init__(self) -> None:
@@ -251,8 +252,8 @@ class SwitchoverHook:
     ) -> OperationResult:
         """Like `Leader.carry_out`. `is_wanted()` is False once the operator has hung up."""
         if BEFORE_SWITCHOVER not in self.hooks.programs or not isinstance(request, SwitchoverRequest | RemoveRequest):
-            return await self.leader.carry_out(request, dry_run=dry_run)
-        plan = move = await self.leader.carry_out(request, dry_run=True)
+            return await self.then(request, dry_run, is_wanted)
+        plan = move = await self.then(request, True, is_wanted)
         state = self.state()
         if isinstance(request, RemoveRequest) and plan.plan:
             if request.name != state.primary:
@@ -267,7 +268,7 @@ class SwitchoverHook:
             return refused([refusal])
         if isinstance(request, SwitchoverRequest):  # the hook has agreed to this target only
             request = msgspec.structs.replace(request, target=move.target)
-        return await self.leader.carry_out(request)
+        return await self.then(request, False, is_wanted)
 
     async def _refusal(
         self, state: ClusterState, planned: PlannedSwitchover, is_wanted: Callable[[], bool]

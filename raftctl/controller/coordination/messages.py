@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.commands import Record, Rejection
 from raftctl.cluster.facts import MemberFacts, MemberReport
@@ -32,6 +33,7 @@ class OperationResult(msgspec.Struct, frozen=True):
     index: int = 0  # the index of the Raft log entry
     target: str = ""
     hook_seconds: float = 0.0  # of a plan: how long the request may wait for the hook `before_switchover`
+    grace_seconds: float = 0.0  # the same for open transactions
     causes: tuple[str, ...] = ()  # of a refusal: the parts of `text`
 
 
@@ -150,10 +152,12 @@ class Facts(msgspec.Struct, frozen=True, tag="facts"):
 
     With `events`, a replica asks the primary for its scheduled events instead. Release 1.0.0 ignores that field.
     With `switchover`, the leader asks the member to run its hook `before_switchover`. A member without that hook
-    answers with its state, as 1.0.0 does."""
+    answers with its state, as 1.0.0 does.
+    With `transactions`, the leader asks the primary for those that a switchover would break."""
 
     events: bool = False
     switchover: PlannedSwitchover | None = None
+    transactions: bool = False
 
 
 MemberQuestion = Holdings | FenceLost | Facts
@@ -166,7 +170,7 @@ class AskMember(msgspec.Struct, frozen=True, tag="ask-member"):
 
 
 class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
-    """The reply to AskMember. A Holdings request fills `held`; a Facts request fills `facts` or `events`."""
+    """The reply to AskMember. A Holdings request fills `held`; a Facts request one of the later fields."""
 
     request_id: int
     done: bool
@@ -174,6 +178,7 @@ class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
     held: GTIDSet = GTIDSet()
     facts: MemberFacts | None = None
     events: EventList | None = None
+    transactions: list[ClientSession] = []
 
 
 MemberMessage = ReportMessage | MemberListMessage | LeaseGrant | Ask | LeaderAnswer | AskMember | MemberAnswer

@@ -42,6 +42,7 @@ from raftctl.controller.watchers.progress import ProgressWatch, record_first_wri
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
+from raftctl.controller.watchers.session_drain import SessionDrain
 from raftctl.controller.watchers.unsynced import RelayLogWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog.saved import newest
@@ -58,7 +59,7 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.reports import news
+from raftctl.planner.reports import awaits_last_writes, news
 from raftctl.planner.view import UP_STATES
 
 logger = logging.getLogger(__name__)
@@ -71,6 +72,7 @@ _REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.En
 WATCHERS: Final[tuple[type[Watcher], ...]] = (
     FailsafeWatch,
     VipWatch,
+    SessionDrain,
     RelayLogWatch,
     DiskWatch,
     ErrantWatch,
@@ -125,6 +127,7 @@ class MysqldReconciler:
 
         self.watchers: dict[type[Watcher], Watcher] = {kind: kind(context, self) for kind in WATCHERS}
         self.failsafe = self.watcher(FailsafeWatch)
+        self.drain = self.watcher(SessionDrain)
         self.keeper = self.watcher(KeptDataWatch)
         self._unsynced = self.watcher(RelayLogWatch).unsynced
 
@@ -162,9 +165,9 @@ class MysqldReconciler:
         epoch = self._log.state.epoch
         is_primary = self._log.state.primary == self._context.me
         lease = self.lease.remaining(epoch, self._context.clock()) if is_primary else None
-        unanswered = self._observer.unanswered_seconds
+        unanswered, drained = self._observer.unanswered_seconds, self.drain.drained_version
         vip, backup = self.watcher(VipWatch).report, self.watcher(BackupWatch).report
-        report = msgspec.structs.replace(self.memory.report, vip=vip, backup=backup)
+        report = msgspec.structs.replace(self.memory.report, vip=vip, backup=backup, drained_version=drained)
         return msgspec.structs.replace(report, seq=seq, lease_seconds=lease, unanswered_seconds=unanswered)
 
     @property
@@ -285,6 +288,12 @@ class MysqldReconciler:
         """Probe again now."""
         self._wake.set()
 
+    def heard(self, report: MemberReport) -> None:
+        if awaits_last_writes(self._log.state, self._context.me, report):
+            self.poke()  # report at once when the old primary's last writes have arrived
+        for watcher in self.watchers.values():
+            watcher.heard(report)
+
     def mysqld_starts(self, read_only: bool) -> None:
         """Record that mysqld is about to start, so that probes become frequent again."""
         if read_only != self.started_read_only:  # a waiting pre-start check calls this many times a second
@@ -367,6 +376,8 @@ class MysqldReconciler:
             if isinstance(action, do.Fence):
                 self.memory.begins(action, self._context.clock())
                 self._fencer.fence(action.why)
+                return True
+            if isinstance(action, do.StopWriting | do.BecomePrimary) and not await self.drain.is_over(state):
                 return True
             if isinstance(action, do.OPENING) and not self._still_justified(action, state):
                 return True

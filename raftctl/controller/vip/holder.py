@@ -37,10 +37,11 @@ _SETTLE_SECONDS: Final = 0.3
 class Holder:
     """Its methods block, so call them from one thread of their own.
 
-    `is_held`: the host has the address, and has announced it. `error`: why the last step failed, else None."""
+    `is_present`: the host has the address. `is_held`: and has announced it.
+    `error`: why the last step failed, else None."""
 
     def __init__(self, endpoint: Endpoint, files: VipFiles) -> None:
-        self.is_held = False
+        self.is_held = self.is_present = False
         self.error: str | None = None
         self._endpoint = dataclasses.replace(endpoint, program=WATCHER)
         self._files = files
@@ -66,6 +67,7 @@ class Holder:
     def _tend(self, vip: Vip, claim: Claim, now: float) -> float:
         assigned = addresses.assigned(vip.ip)
         own = _own(vip, assigned)
+        self.is_present = bool(own)
         if claim.seconds or not own:
             self._closed_since = self._releasing_since = None
         elif self._closed_since is None:
@@ -110,7 +112,7 @@ class Holder:
             neighbours.announce(link, vip.ip)
         if not self.is_held:
             logger.info("%s the VIP %s on %s", "took" if is_new else "keeps", vip.address, link.name)
-        self.is_held = True
+        self.is_held = self.is_present = True
         self._next_announcement = clock.now() + rules.announcement_pause(clock.now() - self._held_since)
         return self._pause(claim)
 
@@ -128,6 +130,8 @@ class Holder:
             self._end_sessions(left)
         for one in own:
             addresses.remove(one)
+            addresses.forget_neighbour(one)
+        self.is_present = False
         logger.info("released the VIP %s", vip.address)
 
     def _end_sessions(self, sockets: Sequence[tcp_sockets.TCPSocket]) -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import math
 from typing import Final
 
 from raftctl.client.api import split_address
-from raftctl.cluster.facts import MySQLState, VipReport
+from raftctl.cluster.facts import MemberReport, MySQLState, VipReport
 from raftctl.cluster.state import Engine, MemberRole, Phase
 from raftctl.cluster.vip import Claim, Vip, parse_address
 from raftctl.controller.process.tasks import in_own_thread, wait_for
@@ -16,6 +17,7 @@ from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import Holder
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.failsafe import FailsafeWatch
+from raftctl.hosts.syn_hold import SynHold
 from raftctl.hosts.vip_survey import obstacles
 from raftctl.planner.local.vip import Standing, claim_of
 
@@ -45,8 +47,35 @@ class VipWatch(Watcher):
         self._acted_on = Claim()
         self._was_other = False
         self._obstacles, self._next_survey = "", -math.inf
+        self._hold: SynHold | None = None
+        self._hold_until = -math.inf
+
+    def hold_connections(self, port: int, *, until: float) -> None:
+        """Let new connections wait until the address has moved, or the switchover is given up."""
+        self._hold_until = until
+        if self._note is not None and self._holder.is_present and self._hold is None:
+            try:
+                self._hold = SynHold(self._note.vip.ip, port)
+            except OSError as error:
+                logger.warning("new connections at the VIP cannot wait for the switchover: %s", error.strerror)
+
+    def _end_hold_if_due(self) -> None:
+        """A mysqld that starts needs the port."""
+        if (hold := self._hold) is None:
+            return
+        stays = self._context.log.state.primary == self._context.me and self._mysqld.takes_clients
+        is_down = self._mysqld.last_probe.state is MySQLState.DOWN
+        if stays or is_down or not self._holder.is_present or self._context.clock() >= self._hold_until:
+            self._hold = None
+            with contextlib.suppress(OSError):  # the clients repeat their SYNs
+                logger.info("passed on %d connections that waited at the VIP", hold.release())
+
+    def heard(self, _: MemberReport) -> None:
+        if self._hold is not None and self._claim().has_successor:
+            self.poke()
 
     def decided(self) -> None:
+        self._end_hold_if_due()
         if (mysql := self._report.mysql) is not None and mysql.state in _NOT_PRIMARY:
             self._was_other = True
         if self._note is None:
@@ -70,6 +99,7 @@ class VipWatch(Watcher):
         claim = self._acted_on = self._claim()
         if vip is not None:
             self.pause_seconds = await self._in_thread(self._holder.tend, vip, claim)
+            self._end_hold_if_due()
             self._was_other &= not (self._holder.is_held and claim.is_open)
             self._publish(vip)
             if self._context.clock() >= self._next_survey or earlier is None or earlier.vip != vip:

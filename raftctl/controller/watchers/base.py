@@ -48,7 +48,7 @@ class Mysqld(Protocol):
 class Watcher(Periodic):
     """Each has a task of its own, so neither a probe nor fencing waits for `check`.
 
-    But `add_facts` and `decided` run with every probe, also during a failover. They must not wait for anything."""
+    But `add_facts`, `decided` and `heard` run all the time, also during a failover. They must not wait for anything."""
 
     def __init__(self, context: MysqldContext, mysqld: Mysqld) -> None:
         super().__init__()
@@ -66,6 +66,9 @@ class Watcher(Periodic):
 
     def decided(self) -> None:
         """React to the last probe, which is now in `_report`."""
+
+    def heard(self, _report: MemberReport, /) -> None:
+        """React to another member's report."""
 
     @property
     def _report(self) -> MemberReport:

@@ -57,6 +57,7 @@ _POLL_SECONDS = 0.002
 _SERVER_LOST = 2013  # CR_SERVER_LOST
 _PACKET_BYTES_MAX: Final = 0xFFFFFF  # the next packet continues such a one
 _ERROR: Final = 0xFF
+_SET_OPTION: Final = 0x1B
 _PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
 
 
@@ -180,6 +181,12 @@ class Connection:
         with self, self._call((), None):
             self._session._execute_command(code, payload)
             yield from self._session.packets()
+
+    def allow_several_statements(self) -> None:
+        """Let `execute` take several, with semicolons between them. They end at the first error."""
+        with self._call((), None):
+            self._session._execute_command(_SET_OPTION, bytes(2))
+            self._session._read_packet()
 
     def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
         """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""

@@ -17,7 +17,7 @@ WATCHER: Final = "raftctl-watcher"
 
 `end_own_sessions` keeps them."""
 
-_NO_SUCH_THREAD = 1094  # ER_NO_SUCH_THREAD
+NO_SUCH_THREAD = 1094  # ER_NO_SUCH_THREAD
 _POLL_SECONDS = 0.001  # a killed idle session ends within this time
 _POLL_SECONDS_MAX = 0.008
 
@@ -86,5 +86,5 @@ def kill(conn: Connection, session: int, *, only_query: bool = False) -> None:
     try:
         conn.execute("KILL QUERY %s" if only_query else "KILL %s", (session,))
     except MySQLError as error:
-        if error.code != _NO_SUCH_THREAD:
+        if error.code != NO_SUCH_THREAD:
             raise

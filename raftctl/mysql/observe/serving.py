@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
 
+Peer = tuple[str, int]
+
 _SERVING: Final = """
 SELECT NOT (@@GLOBAL.read_only OR @@GLOBAL.offline_mode) AS is_writable, COUNT(*) AS members,
        COUNT(IF(MEMBER_STATE <> 'UNREACHABLE', 1, NULL)) AS reachable,
@@ -34,12 +36,22 @@ def read_serving(conn: Connection) -> Serving:
     return Serving(bool(row["is_writable"]), leads_group, row["primaries"] > 1)
 
 
-def end_sessions_from(conn: Connection, peers: Collection[tuple[str, int]]) -> None:
-    """Kill the sessions whose clients have these IP addresses and ports. Raises MySQLError.
+class Peers:
+    """IP addresses and ports of clients."""
 
-    If mysqld shows a client by its name, only the port counts."""
-    ports = {str(port) for _, port in peers}
+    def __init__(self, peers: Collection[Peer]) -> None:
+        self._by_text = {f"{ip}:{port}": (ip, port) for ip, port in peers}
+        self._by_port = {str(port): (ip, port) for ip, port in peers}
+
+    def find(self, shown: str) -> Peer | None:
+        """Return the one that mysqld's process list shows so. If it shows a name, only the port counts."""
+        host, _, port = shown.rpartition(":")
+        return self._by_text.get(shown) if re.fullmatch(r"[0-9.]+|.*:.*", host) else self._by_port.get(port)
+
+
+def end_sessions_from(conn: Connection, peers: Collection[Peer]) -> None:
+    """Kill the sessions of these clients. Raises MySQLError."""
+    known = Peers(peers)
     for row in conn.query(_SESSIONS):
-        host, _, port = row["host"].rpartition(":")
-        if port in ports and ((host, int(port)) in peers or not re.fullmatch(r"[0-9.]+|.*:.*", host)):
+        if known.find(row["host"]):
             kill(conn, row["id"])

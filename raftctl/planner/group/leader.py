@@ -49,6 +49,7 @@ from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.rehearsal import failures_in
+from raftctl.planner.reports import awaits_drain
 from raftctl.planner.view import ClusterView, disk_stall
 
 # The time that a group gets to regain its majority. After a 30 s network outage, MySQL needed 25 s; founding took 5 s.
@@ -75,6 +76,10 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
         case Phase.PROMOTING:
             return _found(state, view, groups)
         case Phase.SWITCHOVER if working:
+            if working.has_several_primaries and awaits_drain(
+                state, view.report(state, state.previous_primary), view.waited_seconds
+            ):
+                return Verdict()
             return _finish_switchover(state, view, elected)
         case Phase.STEADY if elected and elected != state.primary:
             return _follow(state, elected)

@@ -62,6 +62,7 @@ class Cluster:
                 leader_name=lambda: "w1",
                 ask=lambda member, planned, _: self.hosts[member].serve("w1", planned),
                 earlier_hooks=lambda _: asyncio.sleep(0, True),
+                then=lambda request, dry_run, _: self.leader.carry_out(request, dry_run=dry_run),
             )
             for name in (*NAMES, "w1")
         }

@@ -1,0 +1,85 @@
+"""List the sessions of a primary, and close one between two transactions. Calls raise MySQLError."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+from raftctl.cluster.clients import ClientSession
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX
+from raftctl.errors import MySQLError
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.sessions import NO_SUCH_THREAD
+
+# Joined here: performance_schema has no real indexes, so a join's time grows with the square of the sessions.
+# A DBA may have turned the recording of transactions off. The locks on its tables still show an open one.
+_SESSIONS: Final = """SELECT JSON_ARRAY(
+  (SELECT JSON_ARRAYAGG(JSON_ARRAY(ID, USER, HOST, COMMAND, TIME)) FROM performance_schema.processlist),
+  (SELECT JSON_ARRAYAGG(JSON_ARRAY(PROCESSLIST_ID, THREAD_ID)) FROM performance_schema.threads
+   WHERE RIGHT(NAME, 14) = 'one_connection'),
+  (SELECT JSON_ARRAYAGG(JSON_ARRAY(THREAD_ID, EVENT_ID, TIMER_WAIT / 1e12, AUTOCOMMIT))
+   FROM performance_schema.events_transactions_current WHERE STATE = 'ACTIVE'),
+  (SELECT JSON_ARRAYAGG(JSON_ARRAY(OWNER_THREAD_ID, IF(LOCK_STATUS = 'GRANTED', LOCK_TYPE, 'PENDING')))
+   FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE'))"""
+_NO_CLIENT: Final = ("Binlog Dump", "clone", "Group Replicatio", "Killed")
+_OF_SCHEMA_CHANGES: Final = frozenset({"SHARED_UPGRADABLE", "SHARED_NO_WRITE", "EXCLUSIVE"})
+
+# MySQL has no "kill if idle". So mysqld gets the look and the KILL at once, and skips the KILL if its thread was held
+# up between them. A pool's ping announces a statement.
+_CLOSE: Final = """SET @looked = SYSDATE(6), @is_idle =
+  NOT EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OWNER_THREAD_ID = %s AND OBJECT_TYPE = 'TABLE')
+  AND NOT EXISTS (SELECT 1 FROM performance_schema.events_transactions_current
+                  WHERE THREAD_ID = %s AND STATE = 'ACTIVE' AND AUTOCOMMIT = 'NO')
+  AND NOT EXISTS (SELECT 1 FROM performance_schema.events_statements_current WHERE THREAD_ID = %s AND EVENT_NAME = %s)
+  AND EXISTS (SELECT 1 FROM performance_schema.threads WHERE THREAD_ID = %s AND PROCESSLIST_COMMAND = 'Sleep');
+KILL IF(@is_idle AND SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
+
+
+def read_sessions(conn: Connection) -> list[ClientSession]:
+    listed, threads, active, locked = (rows or [] for rows in json.loads(conn.scalar(_SESSIONS)))
+    thread_of, transactions = dict(threads), {thread: rest for thread, *rest in active}
+    locks: dict[int, set[str]] = {}
+    for thread, kind in locked:
+        locks.setdefault(thread, set()).add(kind)
+
+    def session(number: int, user: str, peer: str, command: str, whole_seconds: int) -> ClientSession:
+        thread, runs = thread_of[number], command != "Sleep"
+        transaction, seconds, autocommit = transactions.get(thread, (None, None, ""))
+        held = locks.get(thread, set())
+        is_own = user in (ADMIN_USER, FENCER_USER, READER_USER) or user.startswith(REPLICATION_USER_PREFIX)
+        return ClientSession(
+            number,
+            thread,
+            user,
+            peer,
+            is_client=not is_own and not command.startswith(_NO_CLIENT),
+            busy_seconds=(seconds or max(whole_seconds - 1.0, 0.0)) if runs or held or autocommit == "NO" else None,
+            transaction=transaction,
+            writes=bool(held - {"SHARED", "SHARED_HIGH_PRIO", "SHARED_READ"}),
+            changes_schema=runs and bool(held & _OF_SCHEMA_CHANGES) and "PENDING" not in held,
+        )
+
+    return [
+        session(number, user or "", peer or "", command or "", seconds or 0)
+        for number, user, peer, command, seconds in listed
+        if number in thread_of
+    ]
+
+
+def close_if_idle(conn: Connection, session: ClientSession, *, within: float, after_ping: bool) -> bool:
+    """Kill the session if it has been seen outside a transaction `within` so many seconds. Return whether it was.
+
+    `conn` needs `allow_several_statements`."""
+    thread, spared = session.thread, "" if after_ping else "statement/com/Ping"
+    try:
+        conn.execute(_CLOSE, (thread, thread, thread, spared, thread, round(within * 1e6), session.id))
+    except MySQLError as error:
+        if error.code != NO_SUCH_THREAD:
+            raise
+        return False
+    return True
+
+
+def last_session_id(conn: Connection) -> int:
+    query = "SELECT VARIABLE_VALUE FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Connections'"
+    return int(conn.scalar(query))
